@@ -3,7 +3,7 @@
 import { cluster, topics } from "./data.js";
 import { h } from "./dom.js";
 import { address } from "./router.js";
-import { redraw } from "./redraw.js";
+import { drawNow, redraw } from "./redraw.js";
 
 /** The content of the open dialog. @type {(() => import("./dom.js").Child) | null} */
 let content = null;
@@ -23,7 +23,7 @@ const MATCHES_MAX = 9;
  */
 export function openDialog(title, draw) {
   [label, content] = [title, draw];
-  redraw();
+  drawNow();
 }
 
 export function closeDialog() {
@@ -31,7 +31,9 @@ export function closeDialog() {
   content = null;
   whenClosed();
   whenClosed = () => {};
-  redraw();
+  // Returns the focus to where it was.
+  document.querySelector("dialog")?.close();
+  drawNow();
 }
 
 export function isDialogOpen() {
@@ -143,7 +145,8 @@ export function drawDialog() {
     key: label,
     "aria-label": label,
     mounted: (/** @type {HTMLDialogElement} */ dialog) => dialog.showModal(),
-    onclose: closeDialog,
+    // The event `close` comes later, perhaps after the next key.
+    oncancel: closeDialog,
     onclick: (/** @type {MouseEvent} */ event) => {
       // A click outside of the content hits the dialog itself.
       if (event.target === event.currentTarget) closeDialog();

@@ -147,7 +147,12 @@ drawWith(() => {
 document.addEventListener("keydown", (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
   const isTyping = target.matches("input:not([type=range]), textarea, select");
-  if (event.key === "Escape" && isTyping && !isDialogOpen()) target.blur();
+  if (event.key === "Escape" && isDialogOpen()) {
+    event.preventDefault();
+    closeDialog();
+    return;
+  }
+  if (event.key === "Escape" && isTyping) target.blur();
   if (isTyping || isDialogOpen() || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === ":") openCommandLine();
   else if (event.key === "?") openHelp();

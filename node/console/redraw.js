@@ -16,3 +16,8 @@ export function redraw() {
     drawPage();
   });
 }
+
+/** Draws at once, for changes that move the focus: the next key can come before the next frame. */
+export function drawNow() {
+  drawPage();
+}

@@ -98,6 +98,19 @@ test("keys lead everywhere", async () => {
   await page.context().close();
 });
 
+test("no key is lost between two frames", async () => {
+  const { page, errors } = await openPage(browser);
+  await open(page, "#/");
+  await page.getByText(WELL).waitFor();
+  await page.evaluate(() => {
+    window.requestAnimationFrame = () => 0;
+  });
+  for (const key of ["?", "Escape", ":", "Escape", ":", ..."prob", "Enter"]) await page.keyboard.press(key);
+  await page.waitForURL(/#\/problems$/);
+  assert.deepEqual(errors, []);
+  await page.context().close();
+});
+
 test("hostile messages stay text", async () => {
   await hypercube.hcube("topic", "create", "hostile");
   await hypercube.publish("hostile", [
