@@ -13,7 +13,7 @@ use hcube_core::access::{AccessChange, AccessTooLarge, QuotaReached};
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::meta::command::CommandError;
-use hcube_core::meta::{Change, ChangeError, Changed, Meta};
+use hcube_core::meta::{Annotations, Change, ChangeError, Changed, Meta};
 use hcube_core::record::Batch;
 use hcube_core::topic::{Name, Retention, slot_of, slot_of_client};
 use serde::{Deserialize, Serialize};
@@ -172,6 +172,12 @@ pub enum Request {
         slot: Slot,
         partitions: Vec<PartitionId>,
     },
+    /// See [`MetaCommand::PutTopic`](hcube_core::meta::MetaCommand::PutTopic). Send it only at that feature level.
+    PutTopic {
+        topic: Box<TopicInfo>,
+        is_new: bool,
+        annotations: Annotations,
+    },
 }
 
 /// Which peer can handle a request.
@@ -205,8 +211,10 @@ impl Request {
             |label| RequestProperties { route: Route::Leader, mutates: true, retry_safe: false, label };
         let idempotent_write = |label| RequestProperties { retry_safe: true, ..write(label) };
         match self {
-            Self::CreateTopic { .. } => idempotent_write("create-topic"),
-            Self::AlterTopic { .. } => write("alter-topic"),
+            Self::CreateTopic { .. } | Self::PutTopic { is_new: true, .. } => {
+                idempotent_write("create-topic")
+            }
+            Self::AlterTopic { .. } | Self::PutTopic { is_new: false, .. } => write("alter-topic"),
             // The response to a repeated deletion would be `UnknownTopic`.
             Self::DeleteTopic { .. } => write("delete-topic"),
             Self::FindTopic { .. } => read("find-topic", Route::Leader),
@@ -258,6 +266,7 @@ impl Request {
         match self {
             Self::CreateTopic { .. }
             | Self::AlterTopic { .. }
+            | Self::PutTopic { .. }
             | Self::DeleteTopic { .. }
             | Self::FindTopic { .. }
             | Self::Change(_)

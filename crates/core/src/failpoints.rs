@@ -51,11 +51,13 @@ pub enum Failpoint {
     KafkaCount,
     /// If records of such a batch are deleted, its last ones are cut off instead of its first ones.
     KafkaBatchCut,
+    /// A replica that starts from a snapshot of the metadata loses the annotations of topics.
+    NoAnnotationsFromSnapshots,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -78,6 +80,7 @@ impl Failpoint {
         Self::KafkaBatchTooEarly,
         Self::KafkaCount,
         Self::KafkaBatchCut,
+        Self::NoAnnotationsFromSnapshots,
     ];
 }
 

@@ -17,6 +17,8 @@ pub const ADDRESSES: u32 = 2;
 pub const TIME_CORRECTIONS: u32 = 2;
 /// Batches of Kafka producers are stored as they came, see [`crate::record`].
 pub const KAFKA_BATCHES: u32 = 2;
+/// Topics have [`Annotations`](crate::meta::Annotations), in the log and the snapshots of the metadata shard.
+pub const ANNOTATIONS: u32 = 2;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

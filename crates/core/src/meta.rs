@@ -2,6 +2,7 @@
 //!
 //! Every peer has a copy. It starts from the [`genesis`] state and applies the log of the metadata shard.
 
+mod annotations;
 pub mod change;
 pub mod command;
 mod placement;
@@ -24,6 +25,7 @@ use crate::limits;
 use crate::placement::{Candidate, NodeStatus, PlanError, metadata_voters, plan};
 use crate::topic::{Name, Retention};
 
+pub use annotations::Annotations;
 pub use change::{Change, ChangeError, Changed, MemberAddresses, NewMember};
 pub use command::MetaCommand;
 pub use placement::{Placement, Replica};
@@ -78,7 +80,7 @@ pub struct Topic {
     pub partitions: u16,
     /// How long partitions keep records.
     pub retention: Retention,
-    /// The value of [`Meta::topics_version`] when the topic was created or received partitions.
+    /// The value of [`Meta::topics_version`] when the topic was created, or received partitions or annotations.
     pub version: u64,
     /// The namespace that owns the topic. Empty: the hypercube's own.
     pub owner: String,
@@ -148,7 +150,9 @@ pub struct Meta {
     pub access: Arc<Access>,
     topics: TopicMap<Name>,
     by_id: TopicMap<TopicId>,
-    /// Sum of [`Topic::encoded_bytes_max`].
+    /// Topics without annotations are omitted.
+    annotations: SnapshotMap<TopicId, Annotations>,
+    /// Sum of [`Topic::encoded_bytes_max`] and of the sizes of all annotations.
     topics_bytes: usize,
     /// What each namespace owns. Namespaces without topics are omitted.
     owned: SnapshotMap<String, OwnedTopics>,
@@ -261,6 +265,7 @@ pub fn genesis(
         access: Arc::default(),
         topics: TopicMap::new_sync(),
         by_id: TopicMap::new_sync(),
+        annotations: SnapshotMap::new_sync(),
         topics_bytes: 0,
         owned: SnapshotMap::new_sync(),
         topics_version: 1,

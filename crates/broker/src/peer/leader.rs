@@ -145,6 +145,7 @@ impl Peer {
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
             | Request::AlterTopic { .. }
+            | Request::PutTopic { .. }
             | Request::DeleteTopic { .. }
             | Request::PutGroup { .. }
             | Request::DeleteGroup { .. }
@@ -167,6 +168,9 @@ impl Peer {
             }
             Request::AlterTopic { name, id, retention, partitions } => {
                 MetaCommand::AlterTopic { name, id, retention, partitions }
+            }
+            Request::PutTopic { topic, is_new, annotations } => {
+                MetaCommand::PutTopic { topic: (*topic).into(), is_new, annotations }
             }
             Request::DeleteTopic { name, id } => MetaCommand::DeleteTopic { name, id },
             Request::Change(change) => {

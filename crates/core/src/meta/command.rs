@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::annotations::{Annotations, read_annotations, write_annotations};
 use super::change::{Change, ChangeError, Changed};
 use super::{Meta, Topic};
 use crate::access::{AccessChange, AccessTooLarge, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner};
@@ -59,6 +60,16 @@ pub enum MetaCommand {
         id: TopicId,
         /// Id of the group.
         group: ConsumerGroupId,
+    },
+    /// Tag 8: Creates a topic with annotations, or replaces its retention and annotations. Needs
+    /// [`feature::ANNOTATIONS`](crate::feature::ANNOTATIONS).
+    PutTopic {
+        /// Of an existing topic, only name, id and retention count.
+        topic: Topic,
+        /// Whether to create the topic. An existing one is then left as it is.
+        is_new: bool,
+        /// All annotations of the topic.
+        annotations: Annotations,
     },
 }
 
@@ -130,6 +141,9 @@ impl Meta {
                 self.alter(&name, id, retention, partitions).map(Effect::Topic)
             }
             MetaCommand::DeleteTopic { name, id } => self.delete(&name, id).map(Effect::Topic),
+            MetaCommand::PutTopic { topic, is_new, annotations } => {
+                self.put_topic(topic, is_new, annotations).map(Effect::Topic)
+            }
             MetaCommand::Change(change) => Ok(Effect::Changed(self.change(change)?)),
             MetaCommand::Access(change) => {
                 Ok(Effect::Access { version: Arc::make_mut(&mut self.access).apply(change)? })
@@ -168,7 +182,7 @@ impl Meta {
         Ok(self.insert_topic(topic))
     }
 
-    fn existing(&self, name: &Name, id: TopicId) -> Result<&Arc<Topic>, CommandError> {
+    pub(super) fn existing(&self, name: &Name, id: TopicId) -> Result<&Arc<Topic>, CommandError> {
         self.topic(name).filter(|topic| topic.id == id).ok_or(CommandError::Unknown)
     }
 
@@ -217,8 +231,8 @@ impl Meta {
         self.replace_topic(changed)
     }
 
-    /// Replaces a topic whose groups have changed.
-    fn replace_topic(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
+    /// Replaces a topic whose groups or settings have changed.
+    pub(super) fn replace_topic(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
         let before = self.topic(&topic.name).map_or(0, |topic| topic.encoded_bytes_max());
         if self.topics_bytes - before + topic.encoded_bytes_max() > limits::TOPICS_BYTES_MAX {
             return Err(CommandError::TooMany);
@@ -231,6 +245,7 @@ impl Meta {
     fn delete(&mut self, name: &Name, id: TopicId) -> Result<Arc<Topic>, CommandError> {
         let topic = self.existing(name, id)?.clone();
         self.remove_topic(name);
+        self.annotate(id, Annotations::new());
         // Notifies the rebalancer that fewer read replicas are needed.
         self.epoch += u64::from(self.read_replicas.remove(&topic.id).is_some());
         self.topics_version += 1;
@@ -241,7 +256,7 @@ impl Meta {
         Ok(topic)
     }
 
-    fn create(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
+    pub(super) fn create(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
         if let Some(existing) = self.topic(&topic.name) {
             // A retry has the same id. A different request for the same properties also succeeds.
             let same = existing.id == topic.id
@@ -305,6 +320,12 @@ impl MetaCommand {
                 out.u128(id.0);
                 out.u64(group.0);
             }
+            Self::PutTopic { topic, is_new, annotations } => {
+                out.u8(8);
+                write_topic(&mut out, topic);
+                out.flag(*is_new);
+                write_annotations(&mut out, annotations);
+            }
         }
         out.into()
     }
@@ -336,6 +357,11 @@ impl MetaCommand {
                 topic: read_name(&mut reader)?,
                 id: TopicId(reader.u128("topic id")?),
                 group: ConsumerGroupId(reader.u64("group id")?),
+            },
+            8 => Self::PutTopic {
+                topic: read_topic(&mut reader)?,
+                is_new: reader.flag("new topic")?,
+                annotations: read_annotations(&mut reader)?,
             },
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };

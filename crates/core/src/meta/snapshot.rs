@@ -55,6 +55,7 @@ impl Meta {
         } else {
             self.access.write(&mut out);
         }
+        self.write_all_annotations(&mut out);
         out.into()
     }
 
@@ -87,6 +88,7 @@ impl Meta {
             access: Arc::default(),
             topics: TopicMap::new_sync(),
             by_id: TopicMap::new_sync(),
+            annotations: SnapshotMap::new_sync(),
             topics_bytes: 0,
             owned: SnapshotMap::new_sync(),
             topics_version: reader.u64("topics version")?,
@@ -101,6 +103,7 @@ impl Meta {
         meta.deleted = reader.list("deleted topics", |reader| reader.u128("topic").map(TopicId))?.into();
         meta.read_member_changes(&mut reader)?;
         meta.access = Arc::new(Access::read(&mut reader)?);
+        meta.read_all_annotations(&mut reader)?;
         reader.finish()?;
         Ok(meta)
     }

@@ -31,6 +31,7 @@ const UNCOUNTED_BYTES: usize = 12;
 const VERSION_AT: usize = 16;
 const CRC_AT: usize = 17;
 const CHECKED_FROM: usize = 21;
+const GREATEST_TIMESTAMP_AT: usize = 35;
 const VERSION: u8 = 2;
 
 /// The codec of the records.
@@ -366,8 +367,22 @@ pub fn encode(out: &mut Vec<u8>, base_offset: u64, timestamp_ms: u64, records: &
     }
     let length = i32::try_from(out.len() - begin - UNCOUNTED_BYTES).unwrap_or(i32::MAX);
     out[begin + 8..begin + UNCOUNTED_BYTES].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&out[begin + CHECKED_FROM..]);
-    out[begin + CRC_AT..begin + CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
+    set_checksum(&mut out[begin..]);
+}
+
+/// Gives all records of an encoded batch the time at which the leader received them, in milliseconds since 1970.
+///
+/// # Panics
+/// If the bytes are shorter than the header of a batch.
+pub fn set_append_time(batch: &mut [u8], timestamp_ms: u64) {
+    batch[CHECKED_FROM + 1] |= LOG_APPEND_TIME.to_be_bytes()[1];
+    batch[GREATEST_TIMESTAMP_AT..][..8].copy_from_slice(&timestamp_ms.to_be_bytes());
+    set_checksum(batch);
+}
+
+fn set_checksum(batch: &mut [u8]) {
+    let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
+    batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// Appends a stored batch with its offset. Neither the offset nor the epoch is part of the checksum.

@@ -2,9 +2,10 @@
 //! retention, delete, and create again with the same name. Every definite response must be correct.
 
 use hcube_broker::command::{DeliveryOutcome, GroupChange, PreviousRegistration};
-use hcube_broker::request::{Consume, LeasedRun, StartPosition, Take, TopicRef};
+use hcube_broker::request::{Consume, LeasedRun, StartPosition, Take, TopicInfo, TopicRef};
 use hcube_broker::slot::PublisherRegistration;
 use hcube_broker::{Answer, Error, Request};
+use hcube_core::feature;
 use hcube_core::ids::{ConsumerGroupId, ProducerId, TopicId};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Name, Retention};
@@ -82,7 +83,11 @@ impl Lifecycle {
     pub fn request(&self, feature_level: u32) -> Request {
         let batch = |sequence: u64| self.batch(sequence, feature_level);
         let (topic, name, partition) = (self.topic(), self.name.clone(), 0);
+        let retention = Retention { age_ms: None, bytes: Some(RETENTION_BYTES) };
+        let annotates = self.has_kafka_client() && feature_level >= feature::ANNOTATIONS;
         match self.step {
+            Step::Create if annotates => self.put_topic(Retention::default()),
+            Step::SetRetention if annotates => self.put_topic(retention),
             Step::Create => Request::CreateTopic {
                 name,
                 id: topic.id,
@@ -117,10 +122,7 @@ impl Lifecycle {
             }
             Step::PublishToAdded => Request::Publish { topic, partition: 1, batch: batch(0) },
             Step::DeleteRecords => Request::DeleteRecords { topic, partition, before: DELETED },
-            Step::SetRetention => {
-                let retention = Retention { age_ms: None, bytes: Some(RETENTION_BYTES) };
-                Request::AlterTopic { name, id: topic.id, retention, partitions: 0 }
-            }
+            Step::SetRetention => Request::AlterTopic { name, id: topic.id, retention, partitions: 0 },
             Step::PullDeleted => publisher::pull(&topic, partition, StartPosition::Offset(0), 0, None),
             Step::WaitForRetention => {
                 publisher::pull(&topic, partition, StartPosition::Offset(DELETED), 0, None)
@@ -130,11 +132,30 @@ impl Lifecycle {
         }
     }
 
+    fn has_kafka_client(&self) -> bool {
+        self.generation % 2 == 1
+    }
+
+    fn put_topic(&self, retention: Retention) -> Request {
+        let TopicRef { name, id, version } = self.topic();
+        let topic = TopicInfo {
+            id,
+            name,
+            partitions: 1,
+            retention,
+            version,
+            owner: String::new(),
+            groups: Vec::new(),
+        };
+        let annotations = [("step".to_owned(), format!("{:?}", self.step))].into();
+        Request::PutTopic { topic: Box::new(topic), is_new: self.step == Step::Create, annotations }
+    }
+
     fn consume(&self, changes: Vec<GroupChange>, take: Option<Take>) -> Request {
         Request::Consume(Consume { topic: self.topic(), partition: 0, group: self.group, changes, take })
     }
 
-    /// A batch whose values begin with the offsets of the records. Every second topic has a client of Kafka.
+    /// A batch whose values begin with the offsets of the records.
     fn batch(&self, sequence: u64, feature_level: u32) -> Batch {
         let producer = BatchProducer { id: ProducerId(self.generation), epoch: 0, sequence };
         let record = |offset: u64| Record {
@@ -142,7 +163,7 @@ impl Lifecycle {
             ..Record::default()
         };
         let records: Vec<Record> = (sequence..sequence + BATCH).map(record).collect();
-        publisher::encode(producer, &records, self.generation % 2 == 1, feature_level)
+        publisher::encode(producer, &records, self.has_kafka_client(), feature_level)
     }
 
     /// Handles a response. Continues with the next step if the response is definite.

@@ -1,0 +1,158 @@
+//! Annotations of topics: settings that the metadata stores for a protocol, without knowing their meaning.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::command::CommandError;
+use super::{Meta, Topic};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::failpoints::{self, Failpoint};
+use crate::ids::TopicId;
+use crate::limits;
+
+/// Values by name.
+pub type Annotations = BTreeMap<String, String>;
+
+impl Meta {
+    /// The annotations of a topic. Empty for an unknown topic.
+    #[must_use]
+    pub fn annotations(&self, topic: TopicId) -> &Annotations {
+        static NONE: Annotations = Annotations::new();
+        self.annotations.get(&topic).unwrap_or(&NONE)
+    }
+
+    /// Applies [`MetaCommand::PutTopic`](super::MetaCommand::PutTopic).
+    pub(super) fn put_topic(
+        &mut self,
+        topic: Topic,
+        is_new: bool,
+        annotations: Annotations,
+    ) -> Result<Arc<Topic>, CommandError> {
+        if is_new && self.topic(&topic.name).is_some() {
+            return self.create(topic);
+        }
+        let added = encoded_bytes(&annotations) + if is_new { topic.encoded_bytes_max() } else { 0 };
+        if self.topics_bytes - encoded_bytes(self.annotations(topic.id)) + added > limits::TOPICS_BYTES_MAX {
+            return Err(CommandError::TooMany);
+        }
+        let topic = if is_new {
+            self.create(topic)?
+        } else {
+            let current = self.existing(&topic.name, topic.id)?.as_ref().clone();
+            // A peer that has applied the version of a topic also has its annotations.
+            let version = self.topics_version + 1;
+            self.replace_topic(Topic { retention: topic.retention, version, ..current })?
+        };
+        self.annotate(topic.id, annotations);
+        Ok(topic)
+    }
+
+    pub(super) fn annotate(&mut self, topic: TopicId, annotations: Annotations) {
+        self.topics_bytes -= encoded_bytes(self.annotations(topic));
+        self.topics_bytes += encoded_bytes(&annotations);
+        if annotations.is_empty() {
+            self.annotations.remove_mut(&topic);
+        } else {
+            self.annotations.insert_mut(topic, annotations);
+        }
+    }
+
+    /// Writes the end of a snapshot. Without annotations, the snapshot keeps the format of feature level 1.
+    pub(super) fn write_all_annotations(&self, out: &mut Vec<u8>) {
+        if !self.annotations.is_empty() {
+            out.list(self.annotations.iter(), |out, (topic, annotations)| {
+                out.u128(topic.0);
+                write_annotations(out, annotations);
+            });
+        }
+    }
+
+    pub(super) fn read_all_annotations(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        if reader.remaining() == 0 {
+            return Ok(());
+        }
+        let read = |reader: &mut Reader| Ok((TopicId(reader.u128("topic")?), read_annotations(reader)?));
+        for (topic, annotations) in reader.list("annotated topics", read)? {
+            if !failpoints::is_enabled(Failpoint::NoAnnotationsFromSnapshots) {
+                self.annotate(topic, annotations);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Size in a snapshot, with the id of the topic and all lengths.
+fn encoded_bytes(annotations: &Annotations) -> usize {
+    let pairs: usize = annotations.iter().map(|(name, value)| 8 + name.len() + value.len()).sum();
+    if pairs == 0 { 0 } else { 20 + pairs }
+}
+
+pub(super) fn write_annotations(out: &mut Vec<u8>, annotations: &Annotations) {
+    out.list(annotations.iter(), |out, (name, value)| {
+        out.text(name);
+        out.text(value);
+    });
+}
+
+pub(super) fn read_annotations(reader: &mut Reader) -> Result<Annotations, DecodeError> {
+    let pairs = reader.list("annotations", |reader| Ok((reader.text("name")?, reader.text("value")?)))?;
+    Ok(pairs.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Founder, MetaCommand, genesis};
+    use super::*;
+    use crate::ids::{ClusterId, Incarnation, Vertex};
+    use crate::topic::Retention;
+
+    fn put(id: u128, is_new: bool, value: &str) -> MetaCommand {
+        let topic = Topic {
+            id: TopicId(id),
+            name: "t".parse().unwrap(),
+            partitions: 1,
+            retention: Retention::default(),
+            version: 0,
+            owner: String::new(),
+            groups: Vec::new(),
+        };
+        MetaCommand::PutTopic { topic, is_new, annotations: [("a".into(), value.into())].into() }
+    }
+
+    #[test]
+    fn annotations_begin_and_end_with_their_topic() {
+        let founder = Founder {
+            incarnation: Incarnation(1),
+            vertex: Vertex(0),
+            zone: String::new(),
+            peer_address: "peer:1".into(),
+            client_address: "client:1".into(),
+        };
+        let mut meta = genesis(ClusterId(1), vec![founder], 1, 1).unwrap();
+        for (command, is_applied, value) in [
+            (put(1, true, "created"), true, "created"),
+            (put(1, false, "changed"), true, "changed"),
+            (put(1, true, "a late retry"), true, "changed"),
+            (put(2, true, "another client"), true, "changed"),
+            (put(2, false, "another topic"), false, "changed"),
+            (put(1, false, &"x".repeat(limits::TOPICS_BYTES_MAX)), false, "changed"),
+        ] {
+            assert_eq!(meta.apply(command).is_ok(), is_applied);
+            assert_eq!(meta.annotations(TopicId(1))["a"], value);
+            assert_eq!(Meta::decode(meta.encode()).unwrap(), meta);
+        }
+        meta.apply(MetaCommand::DeleteTopic { name: "t".parse().unwrap(), id: TopicId(1) }).unwrap();
+        assert_eq!((meta.annotations.size(), meta.topics_bytes), (0, 0));
+    }
+
+    /// Logs contain these bytes, so they must stay readable.
+    #[test]
+    fn the_command_is_a_topic_followed_by_its_annotations() {
+        let command = put(1, true, "b");
+        let MetaCommand::PutTopic { topic, .. } = command.clone() else { unreachable!() };
+        let topic = MetaCommand::CreateTopic(topic).encode();
+        let bytes = [b"\x08", &topic[1..], b"\x01\x01\0\0\0\x01\0\0\0a\x01\0\0\0b"].concat();
+        assert_eq!(command.encode(), bytes);
+        assert_eq!(MetaCommand::decode(bytes.into()).unwrap(), command);
+    }
+}
