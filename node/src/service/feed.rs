@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hcube_api::Problem;
+use hcube_api::messages::frames::BatchFrame;
 use hcube_core::ids::{NodeId, TopicId};
 use tokio::sync::{Semaphore, broadcast};
 use tokio::task::AbortHandle;
@@ -28,10 +29,13 @@ const READ_BYTES: usize = 1 << 20;
 /// A feed is closed when one of its subscriptions has received nothing for this long. The others then start a new feed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Records in a part of a chunk. Finding a record takes time in proportion to those before it in its batch.
+const PART_RECORDS: u32 = 64;
+
 /// A partition of a topic, and the replica to read from, if the client chose one.
 pub(crate) type FeedSource = (TopicId, u16, Option<NodeId>);
 
-/// A chunk that several subscriptions send. It is encoded once for each format.
+/// A chunk that several subscriptions or consumers receive. It is encoded once for each format.
 #[derive(Debug)]
 pub(crate) struct SharedChunk {
     pub chunk: TopicChunk,
@@ -40,13 +44,15 @@ pub(crate) struct SharedChunk {
     /// Events whose cursor contains this partition only.
     events: Encoded,
     frames: Encoded,
+    /// `None` if a batch is damaged.
+    parts: OnceLock<Option<Vec<BatchFrame>>>,
 }
 
 type Encoded = OnceLock<Result<Bytes, Box<Problem>>>;
 
 impl SharedChunk {
     pub fn new(chunk: TopicChunk, end: u64) -> Self {
-        Self { chunk, end, events: OnceLock::new(), frames: OnceLock::new() }
+        Self { chunk, end, events: OnceLock::new(), frames: OnceLock::new(), parts: OnceLock::new() }
     }
 
     /// The chunk as events. `encode` runs on the first call.
@@ -57,6 +63,27 @@ impl SharedChunk {
     /// The chunk as frames.
     pub fn frames(&self) -> Result<Bytes, Problem> {
         get_or_encode(&self.frames, || self.chunk.encoded_frames())
+    }
+
+    /// A small batch with this record. Consumers of a group often take single messages of a large one.
+    pub fn part(&self, offset: u64) -> Option<BatchFrame> {
+        let parts = self.parts.get_or_init(|| self.split()).as_ref()?;
+        let part = parts.get(parts.partition_point(|part| part.end() <= offset))?;
+        (part.base_offset <= offset).then(|| part.clone())
+    }
+
+    fn split(&self) -> Option<Vec<BatchFrame>> {
+        let mut parts = Vec::new();
+        for frame in self.chunk.stored_frames().ok()? {
+            let offsets = (frame.base_offset..).step_by(PART_RECORDS as usize);
+            let batches = frame.batch.split(PART_RECORDS).ok()?;
+            parts.extend(offsets.zip(batches).map(|(base_offset, batch)| BatchFrame {
+                base_offset,
+                batch,
+                ..frame
+            }));
+        }
+        Some(parts)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Caches recent reads for a second, so that subscriptions that catch up on the same records share them.
+//! Caches recent reads for a second, so that subscriptions that catch up and the consumers of groups share them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,6 +34,13 @@ struct CachedReads {
 impl ReadCache {
     pub fn get(&self, key: ReadKey) -> Option<Arc<SharedChunk>> {
         self.lock().chunks.get(&key).cloned()
+    }
+
+    /// The nearest chunk that begins at this offset or before, if it has that record.
+    pub fn containing(&self, (source, offset): ReadKey) -> Option<Arc<SharedChunk>> {
+        let entries = self.lock();
+        let (_, chunk) = entries.chunks.range((source, 0)..=(source, offset)).next_back()?;
+        (offset < chunk.end).then(|| Arc::clone(chunk))
     }
 
     pub fn put(&self, key: ReadKey, chunk: &Arc<SharedChunk>) {
@@ -106,6 +113,10 @@ mod tests {
             put(&cache, 5, 10);
             put(&cache, 5, 10);
             assert_eq!(cache.get((SOURCE, 5)).unwrap().end, 6);
+            assert_eq!(
+                [4, 5, 6].map(|offset| cache.containing((SOURCE, offset)).is_some()),
+                [false, true, false]
+            );
             sleep(2 * TTL).await;
             assert_eq!(cache.lock().bytes, 0);
         }

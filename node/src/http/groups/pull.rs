@@ -16,9 +16,9 @@ use crate::service::blocking::run_blocking;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::shutting_down;
 use crate::service::groups::GroupClient;
-use crate::service::groups::availability::GroupRegistry;
 use crate::service::groups::delivery::GroupDelivery;
 use crate::service::phase::closed;
+use crate::service::read_cache::ReadCache;
 use crate::service::reader::damaged;
 
 /// `POST /v1/topics/{topic}/groups/{group}/pull`
@@ -37,7 +37,7 @@ pub(in crate::http) async fn pull(context: &RequestContext<'_>, body: &[u8]) -> 
     let pull = |client: Arc<GroupClient>| async move {
         let pull = async {
             let delivery = client.take(&context.service.groups, request, acks).await?;
-            respond(&client, &context.service.groups, delivery, format).await
+            respond(&client, &context.service.read_cache, delivery, format).await
         };
         let mut phases = context.service.phases.clone();
         tokio::select! {
@@ -68,7 +68,7 @@ pub(in crate::http) async fn acknowledge(
 /// Encodes the delivered messages.
 async fn respond(
     client: &GroupClient,
-    registry: &GroupRegistry,
+    cache: &ReadCache,
     delivery: GroupDelivery<'_>,
     format: PullFormat,
 ) -> Result<Response, Problem> {
@@ -83,7 +83,7 @@ async fn respond(
             response::json(StatusCode::OK, &body)
         }
         Some(mut leased) => {
-            let batches = leased.read(registry).await?;
+            let batches = leased.read(cache).await?;
             let (lease, attempt) = (leased.lease(), leased.attempt());
             // Only the leased messages of each batch are decoded.
             let bytes = match lease.end - lease.first {

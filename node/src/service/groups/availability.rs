@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use hcube_api::messages::frames::BatchFrame;
 use hcube_api::{Code, Problem};
 use hcube_broker::request::Take;
-use hcube_core::ids::{ConsumerGroupId, TopicId};
+use hcube_core::ids::ConsumerGroupId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -25,29 +24,12 @@ const POLL_MS: u32 = 20_000;
 /// Groups without a pull for so long are forgotten.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Records in a part of a cached batch.
-const PART_RECORDS: u32 = 64;
-/// Size of the [`BatchCache`], plus one batch.
-const CACHE_BYTES_MAX: usize = 8 << 20;
-
 type Poll = Pin<Box<dyn Future<Output = (u16, Result<bool, Problem>)> + Send>>;
 
 /// The groups that clients pull through this peer.
 #[derive(Debug, Default)]
 pub(crate) struct GroupRegistry {
     groups: Mutex<HashMap<ConsumerGroupId, (Arc<Availability>, Instant)>>,
-    pub(super) batches: BatchCache,
-}
-
-/// The last batch that was read from each partition. Consumers often take single messages of a large batch.
-#[derive(Debug, Default)]
-pub(super) struct BatchCache(Mutex<CachedBatches>);
-
-#[derive(Debug, Default)]
-struct CachedBatches {
-    /// Each batch in parts of [`PART_RECORDS`], since finding a record takes time in proportion to those before it.
-    parts: HashMap<(TopicId, u16), Vec<BatchFrame>>,
-    bytes: usize,
 }
 
 /// The partitions with messages for one group.
@@ -92,36 +74,6 @@ impl Partitions {
 impl std::fmt::Debug for Availability {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Availability").field("partitions", &self.partitions).finish_non_exhaustive()
-    }
-}
-
-impl BatchCache {
-    /// The part of the batch with this message.
-    pub fn get(&self, topic: TopicId, partition: u16, offset: u64) -> Option<BatchFrame> {
-        let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let parts = cache.parts.get(&(topic, partition))?;
-        let part = parts.get(parts.partition_point(|part| part.end() <= offset))?;
-        (part.base_offset <= offset).then(|| part.clone())
-    }
-
-    pub fn put(&self, topic: TopicId, batch: &BatchFrame) {
-        let Ok(split) = batch.batch.split(PART_RECORDS) else { return };
-        let mut base_offset = batch.base_offset;
-        let parts = split.into_iter().map(|part| {
-            let frame = BatchFrame { base_offset, batch: part, ..*batch };
-            base_offset = frame.end();
-            frame
-        });
-        let parts: Vec<BatchFrame> = parts.collect();
-        let bytes = |parts: &[BatchFrame]| parts.iter().map(|part| part.batch.bytes().len()).sum::<usize>();
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.bytes > CACHE_BYTES_MAX {
-            *cache = CachedBatches::default();
-        }
-        cache.bytes += bytes(&parts);
-        if let Some(before) = cache.parts.insert((topic, batch.partition), parts) {
-            cache.bytes -= bytes(&before);
-        }
     }
 }
 

@@ -10,12 +10,14 @@ use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, unknown_partition};
 use hcube_api::{Code, Problem};
 use hcube_broker::command::{DeliveryOutcome, GroupChange};
-use hcube_broker::request::{LeasedRun, StartPosition, Take};
+use hcube_broker::request::{LeasedRun, StartPosition, StoredBatch, Take};
 use hcube_core::ids::Vertex;
 use tokio::time::Instant;
 
 use super::GroupClient;
-use super::availability::{BatchCache, GroupRegistry};
+use super::availability::GroupRegistry;
+use crate::service::feed::SharedChunk;
+use crate::service::read_cache::ReadCache;
 use crate::service::reader::{ReadLimits, TopicReader};
 
 /// Bytes of the reason of a dead message that are stored.
@@ -72,8 +74,8 @@ impl LeasedMessages<'_> {
     ///
     /// # Errors
     /// Those of a read.
-    pub async fn read(&mut self, registry: &GroupRegistry) -> Result<Vec<BatchFrame>, Problem> {
-        let batches = self.client.read(&registry.batches, self.partition, self.run).await?;
+    pub async fn read(&mut self, cache: &ReadCache) -> Result<Vec<BatchFrame>, Problem> {
+        let batches = self.client.read(cache, self.partition, self.run).await?;
         if let Some(end) = batches.last().map(BatchFrame::end).filter(|end| *end < self.run.end) {
             self.release_from(end);
             self.run.end = end;
@@ -234,15 +236,16 @@ impl GroupClient {
     /// Reads the batches of leased messages from any replica.
     async fn read(
         &self,
-        cache: &BatchCache,
+        cache: &ReadCache,
         partition: u16,
         run: LeasedRun,
     ) -> Result<Vec<BatchFrame>, Problem> {
         let (broker, topic) = (self.broker.clone(), Arc::clone(&self.topic));
         let reader = TopicReader { broker, topic, replica: None, leader: false, skips_deleted: false };
         let (mut batches, mut from, mut bytes) = (Vec::new(), run.first, 0);
+        let source = (self.topic.id, partition, None);
         while from < run.end && bytes < DELIVERY_BYTES_MAX {
-            if let Some(batch) = cache.get(self.topic.id, partition, from) {
+            if let Some(batch) = cache.containing((source, from)).and_then(|chunk| chunk.part(from)) {
                 from = batch.end();
                 bytes += batch.batch.bytes().len();
                 batches.push(batch);
@@ -250,14 +253,22 @@ impl GroupClient {
             }
             let records = u32::try_from(run.end - from).unwrap_or(u32::MAX);
             let limits = ReadLimits { records, bytes: PullQuery::MAX_BYTES_MAX, wait_ms: 0 };
-            let read = reader.read(partition, StartPosition::Offset(from), limits).await?.frames()?;
+            let mut chunk = reader.read(partition, StartPosition::Offset(from), limits).await?;
+            let read = chunk.frames()?;
             let Some(last) = read.last() else {
                 return Err(Problem::new(Code::Damaged, "this replica cannot read the leased messages"));
             };
             from = last.end();
             if from > run.end {
                 // The next consumer gets the rest of this batch.
-                cache.put(self.topic.id, last);
+                chunk.from = last.base_offset;
+                // A copy, because the batch may share the memory of the whole read.
+                let stored = chunk
+                    .batches
+                    .pop()
+                    .map(|stored| StoredBatch { batch: stored.batch.to_vec().into(), ..stored });
+                chunk.batches = Vec::from_iter(stored);
+                cache.put((source, chunk.from), &Arc::new(SharedChunk::new(chunk, from)));
             }
             bytes += read.iter().map(|frame| frame.batch.bytes().len()).sum::<usize>();
             batches.extend(read);
