@@ -47,9 +47,12 @@ pub async fn run(command: K8sCommand, args: &KubeArgs, output: &Output) -> anyho
             let connection = forward(&access, names.clone(), args).await?;
             plan::run(replicas, &hypercube, &names, &claims, &connection.connection(), output).await
         }
-        K8sCommand::Volume { name } => {
+        K8sCommand::Volume { name, kafka } => {
             let names = choose::find_usable(&access, name.as_deref().or(selected)).await?;
-            volume::run(&names, &access.namespace, output)
+            match kafka {
+                Some(library) => volume::print_kafka(&names, library, output),
+                None => volume::run(&names, &access.namespace, output),
+            }
         }
         K8sCommand::Grant(command) => grant::run(command, &access, selected, output).await,
     }

@@ -4,6 +4,7 @@
 //! Any peer serves any request and forwards it, so metadata names a leader only to save a hop, and no client is ever sent to
 //! another peer. All peers use the leader epoch -1, because there is nothing to truncate: readers see committed records only.
 
+mod acls;
 mod assignor;
 mod cluster;
 mod commits;
@@ -11,12 +12,15 @@ mod connection;
 mod consumer_groups;
 mod consumers;
 mod coordinator;
+mod decoded_size;
 mod dispatch;
 mod error;
 mod fetch;
 mod frame;
 mod gateway;
+mod group_state;
 mod groups;
+mod log_dirs;
 mod maintenance;
 mod membership;
 mod names;
@@ -27,6 +31,7 @@ mod request;
 mod sasl;
 mod settings;
 mod stored_group;
+mod topic_settings;
 mod topics;
 
 pub(crate) use connection::KafkaConnection;

@@ -21,6 +21,9 @@ mod harness;
 #[cfg(feature = "kafka")]
 #[path = "http/kafka.rs"]
 mod kafka;
+#[cfg(feature = "kafka")]
+#[path = "http/kafka_refusals.rs"]
+mod kafka_refusals;
 #[path = "http/limits.rs"]
 mod limits;
 #[path = "http/members.rs"]

@@ -63,10 +63,22 @@ pub enum K8sCommand {
     Volume {
         /// Name of the Hypercube [default: the only one that the namespace may use]
         name: Option<String>,
+        /// Print the settings with which this Kafka client uses the volume, instead of the YAML
+        #[arg(long, value_name = "CLIENT")]
+        kafka: Option<KafkaLibrary>,
     },
     /// Allow others to use topics of the namespace
     #[command(subcommand)]
     Grant(GrantCommand),
+}
+
+/// Kafka clients whose settings have different names.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum KafkaLibrary {
+    /// Also confluent-kafka for Python, Go, .NET and JavaScript
+    Librdkafka,
+    /// Also Kafka's own tools, Connect and Streams
+    Java,
 }
 
 /// Arguments of `hcube k8s grant`.

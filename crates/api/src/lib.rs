@@ -16,6 +16,7 @@ pub mod kafka_groups;
 pub mod label;
 pub mod media;
 pub mod messages;
+pub mod oauth;
 pub mod openapi;
 pub mod paths;
 pub mod percent;

@@ -71,6 +71,8 @@ pub const CANCEL_DRAIN: &str = "/v1/members/{node_id}/cancel-drain";
 pub const UNSAFE_RECOVER: &str = "/v1/unsafe-recover";
 /// Whether an identity may use a topic. On the administration port: all access rules.
 pub const ACCESS: &str = "/v1/access";
+/// The token endpoint for Kafka clients.
+pub const OAUTH_TOKEN: &str = "/v1/oauth/token";
 /// Administration port: one static token.
 pub const TOKEN: &str = "/v1/access/tokens/{token}";
 /// Administration port: blocks an identity.

@@ -6,13 +6,14 @@ use std::time::Instant;
 use bytes::Bytes;
 use hcube_api::access::{AccessDecision, AccessQuery};
 use hcube_api::cluster::Health;
+use hcube_api::oauth::{OauthRequest, OauthToken};
 use hcube_api::openapi::{Operation, Port, document};
 use hcube_api::{Code, Problem, media};
 use hcube_broker::command::GroupChange;
 use http::{Method, Request, StatusCode};
 use tracing::Instrument as _;
 
-use super::body::{Body, RequestBody, Response, ResponseGuard, with_resources};
+use super::body::{self, Body, RequestBody, Response, ResponseGuard, with_resources};
 use super::context::{ConnectionContext, MatchedEndpoint, RequestContext, bearer};
 use super::error::ServeError;
 use super::record::RequestRecord;
@@ -29,6 +30,9 @@ use crate::service::cluster_view::ClusterView;
 use crate::service::groups::update_metrics;
 use crate::service::member_status::MemberStates;
 use crate::service::ready::{self, check_member};
+
+/// Size of a form with a token, which is read before its sender is known.
+const FORM_BYTES_MAX: usize = 16 << 10;
 
 /// The encoded OpenAPI document.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| response::json_line(&document(Port::Client)).into());
@@ -104,6 +108,18 @@ async fn respond(
         let response = serve_public(service, operation).await?;
         let guard = ResponseGuard::new(&client.state, None, permit, None);
         return Ok(response.map(|body| body.with_guard(guard)));
+    }
+    if operation == Operation::ExchangeToken {
+        let reading = client.limits.connection_request(&client.state)?;
+        let form =
+            body::read(body, &parts, FORM_BYTES_MAX, Code::InvalidArgument, client.request_memory()).await?;
+        drop(reading);
+        let request = OauthRequest::parse(&form.bytes);
+        let session = service.admit(request.assertion.as_bytes(), client).await?;
+        *caller = Some(session.caller);
+        let mut response = response::json(StatusCode::OK, &OauthToken::from(request));
+        response::set(&mut response, http::header::CACHE_CONTROL, "no-store");
+        return Ok(with_resources(response, client, session.resources, true)?);
     }
     let session = service.admit(bearer(&parts.headers), client).await?;
     *caller = Some(session.caller);
@@ -225,12 +241,13 @@ async fn dispatch(
         Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).await,
         Operation::FindRoute => cluster::route(broker, context.name(), context.parts.uri.query()).await,
         Operation::CheckAccess => check_access(broker, context.parts.uri.query()),
-        // `serve_public` serves the first four and `admit` the fifth. The others belong to the administration port.
+        // `serve_public` serves the first four and `respond` the next two. The others belong to the administration port.
         Operation::Health
         | Operation::Ready
         | Operation::Metrics
         | Operation::OpenApi
         | Operation::PublishStream
+        | Operation::ExchangeToken
         | Operation::Bootstrap
         | Operation::Identity
         | Operation::Join

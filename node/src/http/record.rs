@@ -62,6 +62,7 @@ fn is_audited(operation: Operation, method: &Method) -> bool {
     let is_frequent = matches!(
         operation,
         Operation::Publish
+            | Operation::ExchangeToken
             | Operation::RegisterPublisher
             | Operation::RemovePublisher
             | Operation::PullGroup

@@ -1,5 +1,6 @@
 //! Describes the hypercube: its peers as brokers, and where partitions are.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use hcube_api::{Code, Problem};
@@ -21,6 +22,7 @@ use super::topics::create_on_first_use;
 use super::{error, groups};
 use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
+use crate::service::member_status::MemberStates;
 
 /// The kind of a coordinator's key: the name of a consumer group.
 const GROUP: i8 = 0;
@@ -59,17 +61,30 @@ impl Broker {
 struct Brokers<'c> {
     view: ClusterView,
     gateway: Option<&'c Gateway>,
+    /// Members that are no brokers for now. Tools would wait for each of them.
+    down: BTreeSet<NodeId>,
 }
 
 impl<'c> Brokers<'c> {
     fn new(context: &'c KafkaContext) -> Self {
-        Self { view: context.broker.view(), gateway: context.gateway.as_deref() }
+        let view = context.broker.view();
+        let gateway = context.gateway.as_deref();
+        let mut down = BTreeSet::new();
+        // The clients of an isolated peer need the addresses of the others.
+        if gateway.is_none() && !context.broker.is_isolated() {
+            let states = MemberStates::new(&view);
+            down.extend(view.meta.members.keys().filter(|node| states.is_up(**node) == Some(false)));
+        }
+        Self { view, gateway, down }
     }
 
     fn all(&self) -> Vec<Broker> {
         match self.gateway {
             Some(gateway) => vec![Broker::gateway(gateway)],
-            None => self.view.meta.members.values().filter_map(Broker::new).collect(),
+            None => {
+                let up = self.view.meta.members.values().filter(|member| !self.down.contains(&member.node));
+                up.filter_map(Broker::new).collect()
+            }
         }
     }
 
@@ -78,9 +93,13 @@ impl<'c> Brokers<'c> {
         Some(if self.gateway.is_some() { GATEWAY_ID } else { member.vertex.0.into() })
     }
 
-    fn controller(&self) -> i32 {
-        let leader = self.view.leader(ShardId::META).unwrap_or(self.view.status.node);
-        self.id_of(leader).unwrap_or_default()
+    /// The leader of a shard, or else a peer that is up and forwards requests to the next one.
+    fn leader(&self, shard: ShardId) -> i32 {
+        let replicas =
+            self.view.meta.placement_of(shard).into_iter().flat_map(|placement| placement.replicas());
+        let candidates = self.view.leader(shard).into_iter().chain(replicas.map(|replica| replica.node));
+        let mut up = candidates.chain([self.view.status.node]).filter(|node| !self.down.contains(node));
+        up.find_map(|node| self.id_of(node)).unwrap_or_default()
     }
 }
 
@@ -95,7 +114,7 @@ pub(super) async fn describe(
     DescribeClusterResponseData::default()
         .with_endpoint_type(request.endpoint_type)
         .with_cluster_id(brokers.view.meta.cluster.to_string().into())
-        .with_controller_id(brokers.controller())
+        .with_controller_id(brokers.leader(ShardId::META))
         .with_brokers(all.collect())
         .with_cluster_authorized_operations(NO_OPERATIONS)
 }
@@ -113,7 +132,11 @@ pub(super) async fn find_coordinator(
         let found = if request.key_type == GROUP {
             coordinator(&context, &key).await
         } else {
-            Err((ErrorCode::UnsupportedVersion.into(), "transactions are not supported".to_owned()))
+            // The only code at which librdkafka stops trying.
+            Err((
+                ErrorCode::TransactionalIdAuthorizationFailed.into(),
+                "hcube has no transactions; remove the setting transactional.id".to_owned(),
+            ))
         };
         let coordinator = Coordinator::default().with_key(key);
         coordinators.push(match found {
@@ -171,16 +194,20 @@ async fn coordinator(context: &KafkaContext, group: &KafkaString) -> Result<Brok
 
 /// `topics` is `None` for all of them.
 pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData) -> MetadataResponseData {
+    let brokers = Brokers::new(&context);
     let topics = match request.topics {
-        Some(wanted) => {
+        Some(mut wanted) => {
+            let mut seen = HashSet::new();
+            wanted.retain(|topic| {
+                seen.insert((topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_nil())))
+            });
             let mut topics = Vec::with_capacity(wanted.len());
             for topic in wanted {
-                topics.push(find_topic(&context, topic, request.allow_auto_topic_creation).await);
+                topics.push(find_topic(&context, &brokers, topic, request.allow_auto_topic_creation).await);
             }
             topics
         }
         None => {
-            let brokers = Brokers::new(&context);
             let view = &brokers.view;
             let visible = view.meta.topics().filter(|topic| {
                 let target = view.meta.target_topic(&topic.name);
@@ -189,26 +216,26 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
             visible.map(|topic| describe_topic(&brokers, topic)).collect()
         }
     };
-    let brokers = Brokers::new(&context);
     let all = brokers.all().into_iter().map(|Broker { id, host, port, rack }| {
         MetadataResponseBroker::default().with_node_id(id).with_host(host).with_port(port).with_rack(rack)
     });
     MetadataResponseData::default()
         .with_brokers(all.collect())
         .with_cluster_id(Some(brokers.view.meta.cluster.to_string().into()))
-        .with_controller_id(brokers.controller())
+        .with_controller_id(brokers.leader(ShardId::META))
         .with_topics(topics)
         .with_cluster_authorized_operations(NO_OPERATIONS)
 }
 
 async fn find_topic(
     context: &KafkaContext,
+    brokers: &Brokers<'_>,
     wanted: MetadataRequestTopic,
     may_create: bool,
 ) -> MetadataResponseTopic {
     let key = TopicKey::new(wanted.name.clone().unwrap_or_default(), wanted.topic_id);
     match try_find(context, &key, may_create).await {
-        Ok(topic) => describe_topic(&Brokers::new(context), &topic),
+        Ok(topic) => describe_topic(brokers, &topic),
         Err(problem) => {
             let code = error::code_or(&problem, ErrorCode::LeaderNotAvailable);
             MetadataResponseTopic::default()
@@ -235,18 +262,21 @@ fn describe_topic(brokers: &Brokers<'_>, topic: &Topic) -> MetadataResponseTopic
     let partitions = (0..topic.partitions).map(|partition| {
         let shard = slot_of(&topic.name, partition, view.meta.slots).into();
         let placement = view.meta.placement_of(shard);
-        let replicas = placement.into_iter().flat_map(|placement| placement.replicas());
-        let mut replicas: Vec<i32> = replicas.filter_map(|replica| brokers.id_of(replica.node)).collect();
-        replicas.dedup();
-        let leader = view.leader(shard).and_then(|node| brokers.id_of(node));
-        // Any peer forwards requests to a leader that this one does not know.
-        let leader = leader.or_else(|| replicas.first().copied()).unwrap_or_default();
+        let ids = |is_wanted: fn(bool) -> bool| {
+            let nodes =
+                placement.into_iter().flat_map(|placement| placement.replicas()).map(|replica| replica.node);
+            let nodes = nodes.filter(|node| is_wanted(brokers.down.contains(node)));
+            let mut ids: Vec<i32> = nodes.filter_map(|node| brokers.id_of(node)).collect();
+            ids.dedup();
+            ids
+        };
         MetadataResponsePartition::default()
             .with_partition_index(partition.into())
-            .with_leader_id(leader)
+            .with_leader_id(brokers.leader(shard))
             .with_leader_epoch(-1)
-            .with_isr_nodes(replicas.clone())
-            .with_replica_nodes(replicas)
+            .with_replica_nodes(ids(|_| true))
+            .with_isr_nodes(ids(|is_down| !is_down))
+            .with_offline_replicas(ids(|is_down| is_down))
     });
     MetadataResponseTopic::default()
         .with_name(Some(topic.name.to_string().into()))

@@ -1,6 +1,6 @@
 //! Commits the offsets of consumer groups, and returns them.
 
-use hcube_api::Problem;
+use hcube_api::{Code, Problem};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
@@ -15,11 +15,12 @@ use kacrab_protocol::generated::{
 use kacrab_protocol::{KafkaString, KafkaUuid};
 use tokio::time::Instant;
 
-use super::groups::{CoordinatedGroup, code, find};
-use super::names::{TopicKey, parse_name, partition_number, uuid};
+use super::error;
+use super::group_state::{Committer, GroupState};
+use super::groups::{code, find, find_watched};
+use super::names::{TopicKey, existing_partition, parse_name, partition_number, uuid};
 use super::request::KafkaContext;
 use super::stored_group::{Commit, GroupEntry, StoredGroup};
-use super::{error, membership::GroupPhase};
 use crate::service::caller::SUBSCRIBE;
 
 /// Bytes of the text beside an offset. Kafka Streams keeps its time there.
@@ -60,16 +61,22 @@ pub(super) async fn commit(
         let response = OffsetCommitResponseTopic::default().with_name(key.text).with_topic_id(key.id);
         topics.push(response.with_partitions(partitions));
     }
-    let checked = found.and_then(|found| {
-        check_member(&found, &request, &entry)?;
-        Ok(found)
-    });
-    let stored = match checked {
-        Ok(_) if entry.commits.is_empty() => Ok(()),
-        Ok(CoordinatedGroup { coordinator, group, name }) if group.stored().commits.len() < COMMITS_MAX => {
-            coordinator.store(&name, entry).await.map_err(|problem| code(&problem))
+    let from = Committer {
+        id: request.member_id.to_string(),
+        instance: request.group_instance_id.map(|instance| instance.to_string()),
+        generation: request.generation_id_or_member_epoch,
+    };
+    let decide = move |group: &mut GroupState| {
+        let mut partitions = entry.commits.iter().map(|(topic, partition, _)| (*topic, *partition));
+        group.check_commit(Instant::now(), &from, partitions.clone())?;
+        let commits = &group.stored.commits;
+        if commits.len() >= COMMITS_MAX && !partitions.all(|partition| commits.contains_key(&partition)) {
+            return Err(ErrorCode::PolicyViolation);
         }
-        Ok(_) => Err(ErrorCode::PolicyViolation.into()),
+        Ok(entry)
+    };
+    let stored = match found {
+        Ok(found) => found.change(decide).await,
         Err(code) => Err(code),
     };
     if let Err(code) = stored {
@@ -80,58 +87,34 @@ pub(super) async fn commit(
     OffsetCommitResponseData::default().with_topics(topics)
 }
 
-/// A consumer without a group's members commits for itself. Only members may commit for a group that has some.
-fn check_member(
-    found: &CoordinatedGroup,
-    request: &OffsetCommitRequestData,
-    entry: &GroupEntry,
-) -> Result<(), ErrorCode> {
-    let now = Instant::now();
-    let mut membership = found.group.membership();
-    membership.tick(now);
-    let generation = request.generation_id_or_member_epoch;
-    let mut consumers = found.group.consumers();
-    if consumers.current_epoch(now).is_some() {
-        let partitions = entry.commits.iter().map(|(topic, partition, _)| (*topic, *partition));
-        return consumers.check(now, request.member_id.as_str(), generation, partitions);
-    }
-    drop(consumers);
-    // After a change of the coordinator, the members of the last generation commit before they join again.
-    if membership.members.is_empty() && (generation < 0 || generation == membership.generation) {
-        return Ok(());
-    }
-    membership.check(now, request.member_id.as_str(), generation)?;
-    // During a rebalance, members still commit what they have done.
-    if membership.state == GroupPhase::Syncing { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
-}
-
 /// Deletes committed offsets of partitions that no consumer of the group reads.
 pub(super) async fn delete(
     context: KafkaContext,
     request: OffsetDeleteRequestData,
 ) -> OffsetDeleteResponseData {
     let found = match find(&context, &request.group_id).await {
-        Ok(found) if found.group.exists() => found,
+        Ok(found) if found.group.lock().exists() => found,
         Ok(_) => {
             return OffsetDeleteResponseData::default().with_error_code(ErrorCode::GroupIdNotFound.into());
         }
         Err(problem) => return OffsetDeleteResponseData::default().with_error_code(code(&problem)),
     };
-    let has_members = found.group.current_generation(Instant::now()).is_some();
+    found.group.lock().members(Instant::now());
     let mut entry = GroupEntry::default();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let id = match parse_name(&topic.name) {
-            Ok(name) => topic_id(&context, &name).await,
+        let named = match parse_name(&topic.name) {
+            Ok(name) => context.broker.topic(&name, SUBSCRIBE).await,
             Err(problem) => Err(problem),
         };
-        let id = id.map_err(|problem| topic_code(&problem));
+        let is_subscribed = named.as_ref().is_ok_and(|named| found.group.lock().is_subscribed(named));
         let mut delete = |index: i32| {
-            let partition = partition_number(index).map_err(|problem| error::code(&problem))?;
-            if has_members {
+            let named = named.as_ref().map_err(topic_code)?;
+            let partition = existing_partition(named, index).map_err(|problem| error::code(&problem))?;
+            if is_subscribed {
                 return Err(ErrorCode::GroupSubscribedToTopic.into());
             }
-            entry.deleted_commits.insert((id?, partition));
+            entry.deleted_commits.insert((named.id, partition));
             Ok(())
         };
         let partitions = topic.partitions.into_iter().map(|partition| {
@@ -144,17 +127,12 @@ pub(super) async fn delete(
         topics.push(OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions));
     }
     let response = OffsetDeleteResponseData::default().with_topics(topics);
-    if entry.deleted_commits.is_empty() {
-        return response;
-    }
-    match found.coordinator.store(&found.name, entry).await {
-        Ok(()) => response,
-        Err(problem) => response.with_error_code(code(&problem)),
-    }
+    response.with_error_code(found.change(|_| Ok(entry)).await.err().unwrap_or(error::NONE))
 }
 
 fn commit_of(topic: &Topic, wanted: &OffsetCommitRequestPartition) -> Result<(TopicId, u16, Commit), i16> {
-    let partition = partition_number(wanted.partition_index).map_err(|problem| error::code(&problem))?;
+    let partition =
+        existing_partition(topic, wanted.partition_index).map_err(|problem| error::code(&problem))?;
     let metadata = wanted.committed_metadata.as_ref().map(ToString::to_string).unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(ErrorCode::OffsetMetadataTooLarge.into());
@@ -178,13 +156,21 @@ pub(super) async fn fetch(
     version: i16,
 ) -> OffsetFetchResponseData {
     if version < GROUPS_VERSION {
-        let topics = request.topics.map(|topics| {
+        let topics: Wanted = request.topics.map(|topics| {
             let key = |name| TopicKey::new(name, KafkaUuid::ZERO);
             topics.into_iter().map(|topic| (key(topic.name), topic.partition_indexes)).collect()
         });
-        return match fetch_group(&context, &request.group_id, None, topics).await {
+        return match fetch_group(&context, &request.group_id, None, topics.clone()).await {
             Ok(topics) => {
                 OffsetFetchResponseData::default().with_topics(topics.into_iter().map(old_topic).collect())
+            }
+            // The first version only has error codes for partitions.
+            Err(code) if version < 2 => {
+                let refused = topics.into_iter().flatten().map(|(key, partitions)| {
+                    let partitions = partitions.into_iter().map(|index| (index, Err(code))).collect();
+                    old_topic(FetchedTopic { key, partitions })
+                });
+                OffsetFetchResponseData::default().with_topics(refused.collect())
             }
             Err(code) => OffsetFetchResponseData::default().with_error_code(code),
         };
@@ -214,22 +200,27 @@ async fn fetch_group(
     member: Option<(KafkaString, i32)>,
     wanted: Wanted,
 ) -> Result<Vec<FetchedTopic>, i16> {
-    let found = find(context, group).await.map_err(|problem| code(&problem))?;
+    let found =
+        if member.is_some() { find(context, group).await } else { find_watched(context, group).await };
+    let found = found.map_err(|problem| code(&problem))?;
     if let Some((id, epoch)) = member {
-        found.group.consumers().check(Instant::now(), id.as_str(), epoch, std::iter::empty())?;
+        found.group.lock().consumers.check(Instant::now(), id.as_str(), epoch, std::iter::empty())?;
     }
-    let stored = found.group.stored().clone();
-    let Some(wanted) = wanted else { return Ok(all_topics(context, &stored)) };
+    let Some(wanted) = wanted else { return Ok(all_topics(context, &found.group.lock().stored)) };
     let mut topics = Vec::with_capacity(wanted.len());
     for (key, partitions) in wanted {
         let id = match key.name(&context.broker) {
             Ok(name) => topic_id(context, &name).await,
             Err(problem) => Err(problem),
         };
-        let id = id.map_err(|problem| topic_code(&problem));
-        let commit = |index: i32| {
-            let partition = partition_number(index).map_err(|problem| error::code(&problem))?;
-            Ok(stored.commits.get(&(id?, partition)).cloned())
+        let commit = |index: i32| match &id {
+            Ok(id) => {
+                let commits = &found.group.lock().stored.commits;
+                Ok(partition_number(index).ok().and_then(|partition| commits.get(&(*id, partition)).cloned()))
+            }
+            // Consumers may start before their topic exists.
+            Err(problem) if problem.code == Code::UnknownTopic && key.id.is_nil() => Ok(None),
+            Err(problem) => Err(topic_code(problem)),
         };
         let partitions = partitions.into_iter().map(|index| (index, commit(index))).collect();
         topics.push(FetchedTopic { key, partitions });
@@ -250,7 +241,9 @@ fn all_topics(context: &KafkaContext, stored: &StoredGroup) -> Vec<FetchedTopic>
     let meta = context.broker.handle.meta();
     // Deleted topics have no name any more.
     let topics = stored.topics().into_iter().filter_map(|id| meta.topic_by_id(id));
-    let fetched = topics.map(|topic| FetchedTopic {
+    let may_read =
+        |name| context.broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).is_ok();
+    let fetched = topics.filter(|topic| may_read(&topic.name)).map(|topic| FetchedTopic {
         key: TopicKey::new(topic.name.to_string().into(), uuid(topic.id)),
         partitions: stored
             .commits

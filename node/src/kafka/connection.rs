@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::Coordinators;
+use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::gateway::Gateway;
 use super::produce::Upload;
@@ -125,7 +126,7 @@ impl KafkaConnection {
     async fn begin(
         &self,
         frame: Bytes,
-        memory: Reservation,
+        mut memory: Reservation,
         authentication: &Mutex<Authentication>,
         turns: Arc<tokio::sync::Mutex<()>>,
     ) -> io::Result<Serving> {
@@ -138,6 +139,9 @@ impl KafkaConnection {
                 return Err(io::Error::other(format!("request {key} is not supported in version {version}")));
             }
         };
+        if let bytes @ 1.. = decoded_size::estimate(request.key, request.version, &request.body) {
+            memory.grow_by(bytes).map_err(refused)?;
+        }
         let answer = match request.key {
             ApiKey::ApiVersions => Some(request.response(|out, version| versions().write(out, version))),
             ApiKey::SaslHandshake => {

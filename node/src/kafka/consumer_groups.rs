@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hcube_api::Problem;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Meta;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
@@ -25,9 +26,9 @@ use super::consumers::{
 };
 use super::error;
 use super::groups::{code, find};
+use super::membership::MEMBER_BYTES_MAX;
 use super::names::{topic_id, uuid};
 use super::request::KafkaContext;
-use super::stored_group::GroupEntry;
 use crate::service::caller::SUBSCRIBE;
 
 /// Memory for the compiled pattern of a subscription.
@@ -74,8 +75,8 @@ async fn try_heartbeat(
     context: &KafkaContext,
     request: ConsumerGroupHeartbeatRequestData,
 ) -> Result<(KafkaString, HeartbeatResult), Refusal> {
-    let found = find(context, &request.group_id).await;
-    let found = found.map_err(|problem| (code(&problem), problem.detail.to_string()))?;
+    let failed = |problem: Problem| (code(&problem), problem.detail.to_string());
+    let found = find(context, &request.group_id).await.map_err(failed)?;
     let epoch = request.member_epoch;
     // In the first version of the request, the coordinator chooses the ID.
     let id = if request.member_id.is_empty() && epoch == JOINING {
@@ -85,42 +86,42 @@ async fn try_heartbeat(
     };
     let now = Instant::now();
     if epoch < JOINING {
-        let left = found.group.consumers().leave(now, id.as_str(), epoch);
+        let left = found.group.lock().consumers.leave(now, id.as_str(), epoch);
         left.map_err(|error| refuse(error, "the consumer does not belong to the group"))?;
+        found.save(id.as_str()).await.map_err(failed)?;
         return Ok((id, HeartbeatResult { epoch, interval: Duration::ZERO, assignment: None }));
     }
     let heartbeat = parse(context, request)?;
     let meta = context.broker.handle.meta();
-    let (result, is_stored, epoch) = {
-        let mut classic = found.group.membership();
-        if classic.current_generation(now).is_some() {
+    let result = {
+        let mut group = found.group.lock();
+        if group.classic.current_generation(now).is_some() {
             // The client waits, because they may have stopped already.
             let message = "the group has members with group.protocol=classic; stop them first";
             return Err(refuse(ErrorCode::CoordinatorLoadInProgress, message));
         }
-        let mut consumers = found.group.consumers();
         let search = |subscription: &TopicSubscription| search(context, &meta, subscription);
-        let result = consumers.heartbeat(now, id.as_str(), heartbeat, search).map_err(|error| {
+        group.consumers.heartbeat(now, id.as_str(), heartbeat, search).map_err(|error| {
             let message = match error {
                 ErrorCode::UnreleasedInstanceId => "another consumer uses this group.instance.id",
                 ErrorCode::GroupMaxSizeReached => "the group has too many consumers",
                 _ => "the consumer has to join the group again",
             };
             refuse(error, message)
-        })?;
-        (result, consumers.epoch <= consumers.stored_epoch, consumers.epoch)
+        })?
     };
-    if !is_stored {
-        // A coordinator that was replaced cannot store this, and therefore assigns nothing.
-        let entry = GroupEntry { generation: Some(epoch), ..GroupEntry::default() };
-        let stored = found.coordinator.store(&found.name, entry).await;
-        stored.map_err(|problem| (code(&problem), problem.detail.to_string()))?;
-    }
+    found.save(id.as_str()).await.map_err(failed)?;
     Ok((id, result))
 }
 
 fn parse(context: &KafkaContext, request: ConsumerGroupHeartbeatRequestData) -> Result<Heartbeat, Refusal> {
     let names = request.subscribed_topic_names;
+    let texts =
+        [&request.subscribed_topic_regex, &request.instance_id, &request.rack_id].into_iter().flatten();
+    let texts = texts.chain(names.iter().flatten()).chain([&request.member_id]);
+    if texts.map(|text| text.as_str().len()).sum::<usize>() > MEMBER_BYTES_MAX {
+        return Err(refuse(ErrorCode::InvalidRequest, "the subscription is too large; use a pattern"));
+    }
     let meta = context.broker.handle.meta();
     for name in names.iter().flatten() {
         let name: Name = name.as_str().parse().map_err(|_| {
@@ -198,9 +199,9 @@ pub(super) async fn describe(
     for group in request.group_ids {
         let described = match find(&context, &group).await {
             Ok(found) => {
-                let mut consumers = found.group.consumers();
+                let consumers = &mut found.group.lock().consumers;
                 match consumers.current_epoch(Instant::now()) {
-                    Some(_) => describe_group(&consumers, &meta),
+                    Some(_) => describe_group(consumers, &meta),
                     None => DescribedGroup::default()
                         .with_error_code(ErrorCode::GroupIdNotFound.into())
                         .with_error_message(Some(KafkaString::from_static(

@@ -4,14 +4,19 @@
 //! consumer first revokes the partitions that it loses, while the others continue. A partition is assigned again after its previous
 //! consumer has confirmed the revocation, so it never has two consumers.
 
+mod stored;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hcube_core::ids::TopicId;
 use kacrab_protocol::generated::ErrorCode;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::assignor::{Assignor, PartitionSet, Subscriber};
+
+pub(super) use stored::StoredConsumer;
 
 /// The epoch of a heartbeat with which a consumer joins.
 pub(super) const JOINING: i32 = 0;
@@ -31,7 +36,7 @@ const REBALANCE_MAX: Duration = Duration::from_secs(30 * 60);
 const CONSUMERS_MAX: usize = 1_000;
 
 /// The topics that a consumer wants to read.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub(super) struct TopicSubscription {
     pub names: Vec<String>,
     /// A regular expression for further names.
@@ -39,7 +44,7 @@ pub(super) struct TopicSubscription {
 }
 
 /// Who a consumer is.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct ConsumerInfo {
     pub instance: Option<String>,
     pub client: String,
@@ -78,7 +83,7 @@ pub(super) struct ConsumerMember {
     pub subscription: TopicSubscription,
     assignor: Option<Assignor>,
     /// The topics of the subscription that exist, with their partitions.
-    topics: BTreeMap<TopicId, u16>,
+    pub topics: BTreeMap<TopicId, u16>,
     searched: Instant,
     /// What the consumer should read in the end.
     pub target: PartitionSet,
@@ -120,10 +125,6 @@ impl ConsumersPhase {
 pub(super) struct Consumers {
     /// Rises with each assignment.
     pub epoch: i32,
-    /// The newest epoch in the log.
-    pub stored_epoch: i32,
-    /// Whether this coordinator has assigned partitions. Before, the consumers of the previous one may continue.
-    has_assigned: bool,
     pub assignor: Assignor,
     pub members: BTreeMap<String, ConsumerMember>,
     /// Whether the group has changed since the last assignment.
@@ -233,9 +234,7 @@ impl Consumers {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         if self.members.is_empty() {
-            // The consumers of the previous coordinator notice the change with their next heartbeat.
-            let is_moved = self.epoch > 0 && !self.has_assigned;
-            self.not_before = Some(now + FIRST_DELAY + if is_moved { INTERVAL } else { Duration::ZERO });
+            self.not_before = Some(now + FIRST_DELAY);
         }
         self.epoch = self.epoch.max(1);
         self.members.insert(id.to_owned(), ConsumerMember::new(now, info.clone()));
@@ -270,7 +269,6 @@ impl Consumers {
         }
         self.epoch = self.epoch.wrapping_add(1).max(1);
         self.is_outdated = false;
-        self.has_assigned = true;
         self.not_before = None;
     }
 
@@ -324,10 +322,7 @@ impl Consumers {
         mut partitions: impl Iterator<Item = (TopicId, u16)>,
     ) -> Result<(), ErrorCode> {
         self.tick(now);
-        let Some(member) = self.members.get(id) else {
-            let is_known = !self.has_assigned && epoch == self.epoch;
-            return if is_known { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
-        };
+        let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         let had = |partition| member.assigned.get(&partition).is_some_and(|since| *since <= epoch);
         if epoch == member.epoch || epoch < member.epoch && partitions.all(had) {
             return Ok(());

@@ -1,10 +1,10 @@
-//! The coordinators of Kafka's consumer groups, and the log in which they keep generations and committed offsets.
+//! The coordinators of Kafka's consumer groups, and the log in which they keep members and committed offsets.
 //!
 //! A group belongs to one partition of the topic [`KAFKA_GROUPS`]. The leader of this partition coordinates the group. When a
 //! peer begins to do so, it registers as the partition's publisher with a new epoch, publishes an empty entry, and reads the
 //! partition up to it. From then on, the entries of earlier coordinators are refused. So an old one can neither commit offsets
-//! nor begin a generation, even if it does not know yet that it was replaced. Members are only in memory: they join again at
-//! the new coordinator.
+//! nor begin a generation, even if it does not know yet that it was replaced. The new coordinator continues with the
+//! same members and assignments.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +22,7 @@ use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use super::consumers::Consumers;
-use super::membership::GroupMembers;
+use super::group_state::GroupState;
 use super::stored_group::{GroupEntry, StoredGroup};
 use crate::service::append::{append_batch, split};
 use crate::service::broker::{BrokerClient, topic_ref};
@@ -35,8 +34,6 @@ use crate::service::reader::{ReadLimits, TopicReader};
 pub(super) const PARTITIONS: u16 = 16;
 /// After this many entries, a coordinator writes its state again and deletes what is before it.
 const ENTRIES_MAX: u64 = 20_000;
-/// Offsets in one entry. With their texts, they fit into a message.
-const ENTRY_COMMITS_MAX: usize = 100;
 /// Groups of one coordinator.
 const GROUPS_MAX: usize = 10_000;
 /// Entries that one read returns at most, in bytes.
@@ -71,59 +68,22 @@ struct CoordinatorLog {
 /// A consumer group.
 #[derive(Debug, Default)]
 pub(super) struct KafkaGroup {
-    membership: std::sync::Mutex<GroupMembers>,
-    /// Members whose partitions the coordinator assigns. A group has members of one kind only. Lock `membership` first.
-    consumers: std::sync::Mutex<Consumers>,
-    stored: std::sync::Mutex<StoredGroup>,
+    state: std::sync::Mutex<GroupState>,
     /// Wakes requests that wait for the end of a rebalance.
     pub changed: watch::Sender<()>,
 }
 
 impl KafkaGroup {
-    pub fn membership(&self) -> MutexGuard<'_, GroupMembers> {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn lock(&self) -> MutexGuard<'_, GroupState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    pub fn stored(&self) -> MutexGuard<'_, StoredGroup> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn consumers(&self) -> MutexGuard<'_, Consumers> {
-        self.consumers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether the group has anything to keep. Clients may request groups that do not exist.
-    pub fn exists(&self) -> bool {
-        self.members() > 0 || !self.stored().commits.is_empty()
-    }
-
-    pub fn members(&self) -> usize {
-        self.membership().members.len() + self.consumers().members.len()
-    }
-
-    /// The generation, or `None` without members.
-    pub fn current_generation(&self, now: Instant) -> Option<i32> {
-        let generation = self.membership().current_generation(now);
-        generation.or_else(|| self.consumers().current_epoch(now))
-    }
-
-    fn apply(&self, entry: GroupEntry) {
-        if let Some(generation) = entry.generation {
-            let mut membership = self.membership();
-            // Another rebalance may have ended meanwhile.
-            membership.generation = membership.generation.max(generation);
-            let mut consumers = self.consumers();
-            consumers.epoch = consumers.epoch.max(generation);
-            consumers.stored_epoch = consumers.stored_epoch.max(generation);
-        }
-        self.stored().apply(entry);
-    }
-
-    /// An entry that leads to the current state.
-    fn state(&self) -> GroupEntry {
-        let generation = self.membership().generation;
-        self.stored().entry(generation)
-    }
+/// The term in which this peer leads a partition of the log.
+fn leading_term(broker: &BrokerClient, partition: u16) -> Option<u64> {
+    let view = broker.view();
+    let status = view.status.shards.get(&shard_of(&view, partition)?)?;
+    (status.leader == Some(view.status.node)).then_some(status.term)
 }
 
 /// The partition that a group belongs to.
@@ -216,20 +176,12 @@ impl Coordinators {
         // A task, because a request whose client reads nothing is not continued, and would keep the lock.
         let found = tokio::spawn(async move {
             let mut place = place.lock().await;
-            let view = broker.view();
-            let local = shard_of(&view, partition).and_then(|shard| view.status.shards.get(&shard));
-            let Some(leading) = local.filter(|status| status.leader == Some(view.status.node)) else {
-                *place = None;
-                return Err(not_coordinator());
-            };
-            if let Some(coordinator) = &*place
-                && coordinator.term == leading.term
-                && !coordinator.is_broken.load(Ordering::Acquire)
-            {
+            if let Some(coordinator) = place.as_ref().filter(|coordinator| coordinator.is_current()) {
                 return Ok(Arc::clone(coordinator));
             }
             *place = None;
-            let coordinator = Arc::new(Coordinator::load(internal(&broker), partition, leading.term).await?);
+            let term = leading_term(&broker, partition).ok_or_else(not_coordinator)?;
+            let coordinator = Arc::new(Coordinator::load(internal(&broker), partition, term).await?);
             *place = Some(Arc::clone(&coordinator));
             Ok(coordinator)
         });
@@ -267,6 +219,12 @@ impl Coordinator {
         Ok(coordinator)
     }
 
+    /// Whether this is still the coordinator, as far as this peer knows.
+    pub fn is_current(&self) -> bool {
+        leading_term(&self.broker, self.partition) == Some(self.term)
+            && !self.is_broken.load(Ordering::Acquire)
+    }
+
     /// Applies all entries before an offset, and returns their number.
     async fn replay(&self, end: u64) -> Result<u64, Problem> {
         let topic = self.broker.topic(&self.topic, SUBSCRIBE).await?;
@@ -279,6 +237,7 @@ impl Coordinator {
         };
         let limits = ReadLimits { records: u32::MAX, bytes: READ_BYTES, wait_ms: 0 };
         let (mut from, mut entries) = (StartPosition::Earliest, 0);
+        let mut groups: HashMap<Name, StoredGroup> = HashMap::new();
         loop {
             let chunk = reader.read(self.partition, from, limits).await?;
             for frame in chunk.frames()? {
@@ -288,15 +247,19 @@ impl Coordinator {
                         record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok()?.parse().ok());
                     // Entries of later versions may have another form.
                     if let (Some(name), Ok(entry)) = (name, serde_json::from_slice(&record.value)) {
-                        self.group(&name)?.apply(entry);
+                        groups.entry(name).or_default().apply(entry);
                     }
                 }
             }
             match chunk.next_offset() {
                 Some(next) if next < end => from = StartPosition::Offset(next),
-                _ => return Ok(entries),
+                _ => break,
             }
         }
+        for (name, stored) in groups.into_iter().filter(|(_, stored)| !stored.is_empty()) {
+            *self.groups().entry(name).or_default().lock() = GroupState::restore(Instant::now(), stored);
+        }
+        Ok(entries)
     }
 
     /// Finds a group or begins one.
@@ -309,7 +272,7 @@ impl Coordinator {
             return Ok(Arc::clone(group));
         }
         if groups.len() >= GROUPS_MAX {
-            groups.retain(|_, group| group.exists());
+            groups.retain(|_, group| Arc::strong_count(group) > 1 || group.lock().exists());
         }
         if groups.len() >= GROUPS_MAX {
             return Err(Problem::new(
@@ -325,41 +288,74 @@ impl Coordinator {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores a change of a group, and applies it when a majority has it.
+    /// Decides about a change of a group, stores it, and applies it when a majority has it. No other entry comes between the
+    /// decision and this one. Returns the refusal of `decide`, if there is one.
     ///
     /// # Errors
     /// [`not_coordinator`] if another peer has taken over. Then nothing was stored.
-    pub async fn store(self: &Arc<Self>, name: &Name, entry: GroupEntry) -> Result<(), Problem> {
+    pub async fn change<Refusal: Send + 'static>(
+        self: &Arc<Self>,
+        name: &Name,
+        decide: impl FnOnce(&mut GroupState) -> Result<GroupEntry, Refusal> + Send + 'static,
+    ) -> Result<Result<(), Refusal>, Problem> {
         let (coordinator, name) = (Arc::clone(self), name.clone());
         // A task, because the log must not miss an entry that was stored after its client had disconnected.
         let stored = tokio::spawn(async move {
             let mut log = coordinator.log.lock().await;
+            let group = coordinator.group(&name)?;
+            let entry = match decide(&mut group.lock()) {
+                Ok(entry) => entry,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
             coordinator.append(&mut log, &records(&name, &entry)?).await?;
-            coordinator.group(&name)?.apply(entry);
+            group.lock().stored.apply(entry);
             coordinator.compact_long_log(&mut log).await;
-            Ok(())
+            Ok(Ok(()))
         });
         stored.await.unwrap_or_else(|error| Err(Problem::new(Code::Internal, error.to_string())))
+    }
+
+    /// Stores the members of a group.
+    ///
+    /// # Errors
+    /// Those of [`Self::change`].
+    pub async fn save(self: &Arc<Self>, name: &Name) -> Result<(), Problem> {
+        self.change(name, |group| Ok(group.unsaved())).await?
+    }
+
+    /// Removes silent members from the log. The next coordinator would wait for them again.
+    ///
+    /// # Errors
+    /// Those of [`Self::change`].
+    pub async fn expire_members(self: &Arc<Self>) -> Result<(), Problem> {
+        let has_expired = |group: &mut GroupState| group.members(Instant::now()) < group.stored.members.len();
+        let mut groups = self.groups().clone();
+        groups.retain(|_, group| has_expired(&mut group.lock()));
+        for name in groups.keys() {
+            self.save(name).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the offsets of groups that were not used for [`UNUSED_MS`], and those of deleted topics. Call it now and then, with the
     /// time in milliseconds since 1970.
     ///
     /// # Errors
-    /// Those of [`Self::store`].
+    /// Those of [`Self::change`].
     ///
     /// [`UNUSED_MS`]: super::stored_group::UNUSED_MS
     pub async fn clean(self: &Arc<Self>, now_ms: u64) -> Result<(), Problem> {
         let coordinator = Arc::clone(self);
-        // A task, as in `store`.
+        // A task, as in `change`.
         let cleaned = tokio::spawn(async move {
             // No commit can come between the decision and its entry.
             let mut log = coordinator.log.lock().await;
             let meta = coordinator.broker.handle.meta();
             let is_deleted = |topic, version| meta.is_topic_deleted(topic, version);
             let due = |(name, group): (&Name, &Arc<KafkaGroup>)| {
-                let generation = group.current_generation(Instant::now());
-                let entry = group.stored().cleaning(generation, now_ms, is_deleted)?;
+                let mut state = group.lock();
+                let has_members = state.members(Instant::now()) > 0;
+                let entry = state.stored.cleaning(has_members, now_ms, is_deleted)?;
                 Some((name.clone(), Arc::clone(group), entry))
             };
             let due: Vec<_> = coordinator.groups().iter().filter_map(due).collect();
@@ -371,24 +367,14 @@ impl Coordinator {
             coordinator.append(&mut log, &entries?.concat()).await?;
             for (name, group, entry) in due {
                 if entry.deleted {
-                    tracing::info!(group = %name, "the offsets of an unused consumer group have expired");
+                    tracing::info!(group = %name, "an unused consumer group has expired");
                 }
-                group.apply(entry);
+                group.lock().stored.apply(entry);
             }
             coordinator.compact_long_log(&mut log).await;
             Ok(())
         });
         cleaned.await.unwrap_or_else(|error| Err(Problem::new(Code::Internal, error.to_string())))
-    }
-
-    /// Forgets a group.
-    ///
-    /// # Errors
-    /// Those of [`Self::store`].
-    pub async fn delete(self: &Arc<Self>, name: &Name) -> Result<(), Problem> {
-        self.store(name, GroupEntry { deleted: true, ..GroupEntry::default() }).await?;
-        self.groups().remove(name);
-        Ok(())
     }
 
     /// Appends entries, and returns the offset of the first one.
@@ -421,18 +407,18 @@ impl Coordinator {
 
     /// Writes the state of all groups again, and deletes the entries before it. If that is interrupted, all entries stay.
     async fn compact(&self, log: &mut CoordinatorLog) -> Result<(), Problem> {
-        log.entries = 0;
         let states: Result<Vec<_>, _> = self
             .groups()
             .iter()
-            .filter(|(_, group)| group.exists())
-            .map(|(name, group)| records(name, &group.state()))
+            .filter(|(_, group)| !group.lock().stored.is_empty())
+            .map(|(name, group)| records(name, &group.lock().stored.entry()))
             .collect();
         let mut states = states?.concat();
         if states.is_empty() {
             states.push(Record::default());
         }
         let before = self.append(log, &states).await?;
+        log.entries = 0;
         let topic = self.broker.topic(&self.topic, SUBSCRIBE).await?;
         let request =
             BrokerRequest::DeleteRecords { topic: topic_ref(&topic), partition: self.partition, before };
@@ -442,18 +428,12 @@ impl Coordinator {
 
 /// The messages of an entry.
 fn records(name: &Name, entry: &GroupEntry) -> Result<Vec<Record>, Problem> {
-    let chunks = entry.commits.chunks(ENTRY_COMMITS_MAX);
-    let parts = chunks.map(|commits| GroupEntry { commits: commits.to_vec(), ..GroupEntry::default() });
-    let first = GroupEntry { commits: Vec::new(), unused_since_ms: None, ..entry.clone() };
-    // Comes last, because a commit ends this time.
-    let last = GroupEntry { unused_since_ms: entry.unused_since_ms, ..GroupEntry::default() };
-    let parts = std::iter::once(first).chain(parts).chain([last]);
     let encode = |entry: GroupEntry| {
         let value =
             serde_json::to_vec(&entry).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
         Ok(Record { key: Some(name.to_string().into()), value: value.into(), ..Record::default() })
     };
-    parts.filter(|part| *part != GroupEntry::default()).map(encode).collect()
+    entry.split().into_iter().map(encode).collect()
 }
 
 #[cfg(test)]
@@ -490,8 +470,11 @@ mod tests {
         let first = coordinator(&broker, &name).await;
         let commit = Commit { offset: 7, metadata: String::new(), topic_version: topic.version };
         let commits = (0..COMMITS).map(|partition| (topic.id, partition, commit.clone())).collect();
-        first.store(&name, GroupEntry { commits, ..GroupEntry::default() }).await.unwrap();
-        let offsets = |coordinator: &Coordinator| coordinator.group(&name).unwrap().stored().commits.len();
+        let store =
+            |commits| |_: &mut GroupState| Ok::<_, ()>(GroupEntry { commits, ..GroupEntry::default() });
+        first.change(&name, store(commits)).await.unwrap().unwrap();
+        let offsets =
+            |coordinator: &Coordinator| coordinator.group(&name).unwrap().lock().stored.commits.len();
         first.clean(1_000).await.unwrap();
         first.clean(999 + UNUSED_MS).await.unwrap();
         assert_eq!(offsets(&first), usize::from(COMMITS));
@@ -508,7 +491,7 @@ mod tests {
         assert_eq!(offsets(&third), 0);
         // Offsets of a deleted topic.
         let commit = (topic.id, 0, commit);
-        third.store(&name, GroupEntry { commits: vec![commit], ..GroupEntry::default() }).await.unwrap();
+        third.change(&name, store(vec![commit])).await.unwrap().unwrap();
         broker.delete_topic(&topic_name).await.unwrap();
         third.clean(0).await.unwrap();
         assert_eq!(offsets(&third), 0);

@@ -6,11 +6,12 @@ use anyhow::Context as _;
 use bytes::{Bytes, BytesMut};
 use kacrab_protocol::Result;
 use kacrab_protocol::generated::{
-    ApiKey, ConsumerGroupDescribeRequestData, ConsumerGroupDescribeResponseData,
-    ConsumerGroupHeartbeatRequestData, ConsumerGroupHeartbeatResponseData, CreatePartitionsRequestData,
-    CreateTopicsRequestData, DeleteGroupsRequestData, DeleteGroupsResponseData, DeleteRecordsRequestData,
-    DeleteTopicsRequestData, DescribeClusterRequestData, DescribeConfigsRequestData,
-    DescribeGroupsRequestData, DescribeGroupsResponseData, FetchRequestData, FindCoordinatorRequestData,
+    AlterConfigsRequestData, ApiKey, ConsumerGroupDescribeRequestData, ConsumerGroupDescribeResponseData,
+    ConsumerGroupHeartbeatRequestData, ConsumerGroupHeartbeatResponseData, CreateAclsRequestData,
+    CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
+    DeleteGroupsResponseData, DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData,
+    DescribeClusterRequestData, DescribeConfigsRequestData, DescribeGroupsRequestData,
+    DescribeGroupsResponseData, DescribeLogDirsRequestData, FetchRequestData, FindCoordinatorRequestData,
     HeartbeatRequestData, HeartbeatResponseData, IncrementalAlterConfigsRequestData,
     InitProducerIdRequestData, JoinGroupRequestData, JoinGroupResponseData, LeaveGroupRequestData,
     LeaveGroupResponseData, ListGroupsRequestData, ListGroupsResponseData, ListOffsetsRequestData,
@@ -21,7 +22,10 @@ use kacrab_protocol::generated::{
 
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
-use super::{cluster, commits, consumer_groups, fetch, gateway, groups, offsets, produce, settings, topics};
+use super::{
+    acls, cluster, commits, consumer_groups, fetch, gateway, groups, log_dirs, offsets, produce, settings,
+    topics,
+};
 use crate::service::memory::Reservation;
 
 impl KafkaRequest {
@@ -64,9 +68,9 @@ impl KafkaRequest {
                 $request:ident { $groups:ident $(: $name:ident)? }, $response:ident { $results:ident },
                 $serve:expr $(, $version:expr)?
             ) => {{
-                let request = $request::read(&mut self.body, self.version)?;
+                let mut request = $request::read(&mut self.body, self.version)?;
                 let mut response = $response::default();
-                for group in request.$groups.clone() {
+                for group in std::mem::take(&mut request.$groups) {
                     let one = $request { $groups: vec![group.clone()], ..request.clone() };
                     let part = coordinated!(one, group$(.$name)?, $response, $serve $(, $version)?);
                     response.$results.extend(part.$results);
@@ -94,6 +98,11 @@ impl KafkaRequest {
             ApiKey::InitProducerId => serve!(InitProducerIdRequestData, produce::init_producer),
             ApiKey::DescribeConfigs => serve!(DescribeConfigsRequestData, settings::describe),
             ApiKey::IncrementalAlterConfigs => serve!(IncrementalAlterConfigsRequestData, settings::alter),
+            ApiKey::AlterConfigs => serve!(AlterConfigsRequestData, settings::replace),
+            ApiKey::DescribeLogDirs => serve!(DescribeLogDirsRequestData, log_dirs::describe),
+            ApiKey::DescribeAcls => serve!(DescribeAclsRequestData, acls::describe),
+            ApiKey::CreateAcls => serve!(CreateAclsRequestData, acls::create),
+            ApiKey::DeleteAcls => serve!(DeleteAclsRequestData, acls::delete),
             ApiKey::CreatePartitions => serve!(CreatePartitionsRequestData, topics::create_partitions),
             ApiKey::DescribeCluster => serve!(DescribeClusterRequestData, cluster::describe),
             ApiKey::FindCoordinator => {

@@ -27,6 +27,7 @@ pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
         Code::UnknownTopic | Code::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Code::TopicExists => ErrorCode::TopicAlreadyExists,
         Code::InvalidName => ErrorCode::InvalidTopicException,
+        Code::InvalidArgument if problem.extra.contains_key("acks") => ErrorCode::InvalidRequiredAcks,
         Code::InvalidArgument => ErrorCode::InvalidRequest,
         Code::InvalidBatch => ErrorCode::CorruptMessage,
         Code::MessageTooLarge | Code::BatchTooLarge => ErrorCode::MessageTooLarge,
@@ -61,6 +62,7 @@ pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
 pub(super) fn settings_code(problem: &Problem) -> i16 {
     match problem.extra.get("setting").and_then(|setting| setting.as_str()) {
         Some("partitions") => ErrorCode::InvalidPartitions.into(),
+        Some("replicas") => ErrorCode::InvalidReplicationFactor.into(),
         Some(_) => ErrorCode::InvalidConfig.into(),
         None => code(problem),
     }

@@ -1,18 +1,22 @@
 //! Reads records for consumers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use hcube_api::Problem;
 use hcube_broker::request::StartPosition;
 use hcube_core::meta::Topic;
+use hcube_core::record::kafka::set_append_time;
 use kacrab_protocol::generated::fetch_request::{FetchPartition, FetchRequestData};
 use kacrab_protocol::generated::fetch_response::{FetchResponseData, FetchableTopicResponse, PartitionData};
+use tokio::time::{Instant, sleep};
 
 use super::error;
-use super::names::{TopicKey, partition_number};
+use super::names::{TopicKey, existing_partition};
 use super::request::KafkaContext;
+use super::topic_settings::has_append_times;
 use crate::service::blocking::run_blocking;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::memory::Reservation;
@@ -21,6 +25,10 @@ use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
 
 /// Bytes of a response at most, whatever the client asks for.
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+
+/// How long a consumer waits for `fetch.min.bytes` at most, and how often its partitions are read meanwhile.
+const WAIT_MS_MAX: u32 = 60_000;
+const READS_MAX: u32 = 10;
 
 /// What a partition of the response has.
 type Fetched = Result<TopicChunk, Problem>;
@@ -31,7 +39,7 @@ struct Position<'r> {
     topic: Result<Arc<Topic>, Problem>,
 }
 
-/// Reads the available records. If there are none, waits for the first one in any of the partitions.
+/// Reads the available records. Waits if they are fewer than the consumer wants.
 pub(super) async fn fetch(
     context: KafkaContext,
     request: FetchRequestData,
@@ -46,28 +54,24 @@ pub(super) async fn fetch(
         };
         positions.extend(topic.partitions.iter().map(|wanted| Position { wanted, topic: found.clone() }));
     }
-    let mut left = request.max_bytes.clamp(1, RESPONSE_BYTES_MAX);
-    let mut results: Vec<Fetched> = Vec::with_capacity(positions.len());
-    for positions in positions.chunks(CONCURRENCY) {
-        let count = i32::try_from(positions.len()).unwrap_or(i32::MAX);
-        let share = if left > 0 { (left / count).max(1) } else { 0 };
-        let reads = positions.iter().map(|position| read(&context, position, share, 0));
-        let reads: Vec<_> = reads.collect();
-        for result in stream::iter(reads).buffered(CONCURRENCY).collect::<Vec<_>>().await {
-            let bytes = result.as_ref().map_or(0, TopicChunk::stored_bytes);
-            left = left.saturating_sub(i32::try_from(bytes).unwrap_or(i32::MAX)).max(0);
-            results.push(result);
-        }
+    let bytes_max = request.max_bytes.clamp(1, RESPONSE_BYTES_MAX);
+    let wait_ms = u32::try_from(request.max_wait_ms).unwrap_or_default().min(WAIT_MS_MAX);
+    let timeout = Duration::from_millis(wait_ms.into());
+    let deadline = Instant::now() + timeout;
+    let mut results = read_all(&context, &positions, bytes_max).await;
+    if wait_ms > 0 && !is_enough(&results, request.min_bytes.min(1)) {
+        wait(&context, &positions, &mut results, bytes_max, wait_ms).await;
     }
-    let is_empty = results.iter().all(|result| result.as_ref().is_ok_and(|chunk| chunk.batches.is_empty()));
-    if let Ok(wait_ms @ 1..) = u32::try_from(request.max_wait_ms)
-        && is_empty
-    {
-        wait(&context, &positions, &mut results, left, wait_ms).await;
+    while request.min_bytes > 1 && !is_enough(&results, request.min_bytes) && Instant::now() < deadline {
+        results.clear();
+        sleep((timeout / READS_MAX).min(deadline - Instant::now())).await;
+        results = read_all(&context, &positions, bytes_max).await;
     }
+    let meta = context.broker.handle.meta();
     let mut encoded = Vec::with_capacity(results.len());
     for (position, result) in positions.iter().zip(results) {
-        encoded.push(encode(memory, position.wanted, result).await);
+        let stamps = position.topic.as_ref().is_ok_and(|topic| has_append_times(meta.annotations(topic.id)));
+        encoded.push(encode(memory, position.wanted, result, stamps).await);
     }
     let mut encoded = encoded.into_iter();
     let topics = request.topics.iter().map(|topic| {
@@ -79,12 +83,39 @@ pub(super) async fn fetch(
     FetchResponseData::default().with_responses(topics.collect())
 }
 
+/// Only the first batch of a response may exceed `bytes_max`. Clients close the connection after larger responses.
+async fn read_all(context: &KafkaContext, positions: &[Position<'_>], bytes_max: i32) -> Vec<Fetched> {
+    let mut left = bytes_max;
+    let mut results = Vec::with_capacity(positions.len());
+    for positions in positions.chunks(CONCURRENCY) {
+        let count = i32::try_from(positions.len()).unwrap_or(i32::MAX);
+        let share = if left > 0 { (left / count).max(1) } else { 0 };
+        let reads: Vec<_> = positions.iter().map(|position| read(context, position, share, 0)).collect();
+        for mut result in stream::iter(reads).buffered(CONCURRENCY).collect::<Vec<_>>().await {
+            if let Ok(chunk) = &mut result {
+                chunk.batches.retain(|stored| {
+                    let is_first = left == bytes_max;
+                    left = left.saturating_sub(i32::try_from(stored.batch.len()).unwrap_or(i32::MAX));
+                    is_first || left >= 0
+                });
+            }
+            results.push(result);
+        }
+    }
+    results
+}
+
+/// Whether to respond now: with enough bytes, with an error, or because more records exist than fit.
+fn is_enough(results: &[Fetched], bytes_min: i32) -> bool {
+    let bytes: usize = results.iter().flatten().map(TopicChunk::stored_bytes).sum();
+    let has_more = |chunk: &TopicChunk| chunk.next_offset().is_some_and(|next| next < chunk.high_watermark);
+    bytes >= usize::try_from(bytes_min).unwrap_or_default()
+        || results.iter().any(|result| result.as_ref().map_or(true, has_more))
+}
+
 async fn read(context: &KafkaContext, position: &Position<'_>, bytes_max: i32, wait_ms: u32) -> Fetched {
     let topic = position.topic.clone()?;
-    let partition = partition_number(position.wanted.partition)?;
-    if partition >= topic.partitions {
-        return Err(hcube_api::messages::unknown_partition(partition, topic.partitions));
-    }
+    let partition = existing_partition(&topic, position.wanted.partition)?;
     let from = StartPosition::Offset(u64::try_from(position.wanted.fetch_offset).unwrap_or(u64::MAX));
     // A read returns at least one batch, so there must be none once the response is full.
     let records = if bytes_max > 0 { u32::MAX } else { 0 };
@@ -117,11 +148,16 @@ async fn wait(
     }
 }
 
-async fn encode(memory: &mut Reservation, wanted: &FetchPartition, result: Fetched) -> PartitionData {
+async fn encode(
+    memory: &mut Reservation,
+    wanted: &FetchPartition,
+    result: Fetched,
+    stamps: bool,
+) -> PartitionData {
     let data =
         PartitionData::default().with_partition_index(wanted.partition).with_preferred_read_replica(-1);
     let encoded = match result {
-        Ok(chunk) => try_encode(memory, chunk).await,
+        Ok(chunk) => try_encode(memory, chunk, stamps).await,
         Err(problem) => Err(problem),
     };
     match encoded {
@@ -141,15 +177,23 @@ async fn encode(memory: &mut Reservation, wanted: &FetchPartition, result: Fetch
     }
 }
 
-/// Encodes the records as Kafka's batches.
-async fn try_encode(memory: &mut Reservation, chunk: TopicChunk) -> Result<(TopicChunk, Vec<u8>), Problem> {
+/// Encodes the records as Kafka's batches. `stamps` replaces the times of producers by those of the leader.
+async fn try_encode(
+    memory: &mut Reservation,
+    chunk: TopicChunk,
+    stamps: bool,
+) -> Result<(TopicChunk, Vec<u8>), Problem> {
     let bytes = chunk.stored_bytes();
     // Most records become smaller.
     memory.grow_by(bytes)?;
     run_blocking(bytes, move || {
         let mut out = Vec::with_capacity(bytes);
         for frame in chunk.stored_frames()? {
+            let begin = out.len();
             frame.batch.write_kafka(&mut out, frame.base_offset, frame.timestamp_ms)?;
+            if stamps {
+                set_append_time(&mut out[begin..], frame.timestamp_ms);
+            }
         }
         Ok((chunk, out))
     })

@@ -15,6 +15,8 @@ use crate::service::memory::Reservation;
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// An incomplete request reserves memory once more than this many of its bytes have arrived.
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
+/// Room for the beginning of a request, so that a small one needs a single read.
+const READ_BYTES: usize = 4 << 10;
 /// A connection without requests is closed after this time. Clients close theirs after nine minutes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 /// How long the client has to send a request after its first byte, and to read a response.
@@ -73,6 +75,8 @@ impl FrameBuffer {
                     return Ok(Some((frame, memory.received())));
                 }
                 self.bytes.reserve((length + 4 - self.bytes.len()).min(256 << 10));
+            } else {
+                self.bytes.reserve(READ_BYTES);
             }
             let deadline = match (self.bytes.is_empty(), self.begun) {
                 (true, _) => Instant::now() + IDLE_TIMEOUT,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hcube_api::{Code, Problem};
 use hcube_core::topic::Name;
 use kacrab_protocol::KafkaString;
@@ -19,7 +18,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::coordinator::{Coordinator, KafkaGroup};
 use super::error;
-use super::membership::{GroupMembers, GroupPhase, JoiningMember, MEMBER_BYTES_MAX};
+use super::group_state::GroupState;
+use super::membership::{CONSUMERS, GroupMembers, GroupPhase, JoiningMember, MEMBER_BYTES_MAX};
 use super::request::KafkaContext;
 use super::stored_group::GroupEntry;
 use crate::service::broker::BrokerClient;
@@ -34,10 +34,21 @@ const WAIT: Duration = Duration::from_secs(1);
 /// # Errors
 /// `invalid-name`, `forbidden`.
 fn stored_name(broker: &BrokerClient, group: &KafkaString) -> Result<Name, Problem> {
-    let name: Name = group.as_str().parse().map_err(|error| {
-        Problem::new(Code::InvalidName, format!("consumer group {:?}: {error}", group.as_str()))
-    })?;
-    broker.registered_name(&name)
+    broker.registered_name(&parse_group(group.as_str())?)
+}
+
+/// Like [`stored_name`], for a request that only reads offsets. It may name the group of others as `NAMESPACE/GROUP`.
+fn watched_name(broker: &BrokerClient, group: &KafkaString) -> Result<Name, Problem> {
+    match group.as_str().split_once('/') {
+        Some((namespace, name)) => broker.caller.watched_name(namespace, &parse_group(name)?),
+        None => stored_name(broker, group),
+    }
+}
+
+fn parse_group(group: &str) -> Result<Name, Problem> {
+    group
+        .parse()
+        .map_err(|error| Problem::new(Code::InvalidName, format!("consumer group {group:?}: {error}")))
 }
 
 /// A group that this peer coordinates.
@@ -47,10 +58,43 @@ pub(super) struct CoordinatedGroup {
     pub name: Name,
 }
 
+impl CoordinatedGroup {
+    /// Call this before a member learns of a change. A coordinator that was replaced fails here, and therefore assigns nothing.
+    ///
+    /// # Errors
+    /// Those of [`Coordinator::change`].
+    pub async fn save(&self, member: &str) -> Result<(), Problem> {
+        if self.group.lock().is_saved(member) {
+            return Ok(());
+        }
+        self.coordinator.save(&self.name).await
+    }
+
+    /// [`Coordinator::change`] with an error code.
+    pub async fn change(
+        &self,
+        decide: impl FnOnce(&mut GroupState) -> Result<GroupEntry, ErrorCode> + Send + 'static,
+    ) -> Result<(), i16> {
+        let changed = self.coordinator.change(&self.name, decide).await;
+        Ok(changed.map_err(|problem| code(&problem))??)
+    }
+}
+
 /// # Errors
 /// Those of [`Coordinators::of`](super::coordinator::Coordinators::of).
 pub(super) async fn find(context: &KafkaContext, group: &KafkaString) -> Result<CoordinatedGroup, Problem> {
-    let name = stored_name(&context.broker, group)?;
+    find_stored(context, stored_name(&context.broker, group)?).await
+}
+
+/// Like [`find`], for a request that only reads offsets.
+pub(super) async fn find_watched(
+    context: &KafkaContext,
+    group: &KafkaString,
+) -> Result<CoordinatedGroup, Problem> {
+    find_stored(context, watched_name(&context.broker, group)?).await
+}
+
+async fn find_stored(context: &KafkaContext, name: Name) -> Result<CoordinatedGroup, Problem> {
     let coordinator = context.coordinators.of(&context.broker, &name).await?;
     let group = coordinator.group(&name)?;
     Ok(CoordinatedGroup { coordinator, group, name })
@@ -61,7 +105,7 @@ pub(super) async fn find(context: &KafkaContext, group: &KafkaString) -> Result<
 /// # Errors
 /// Those of [`stored_name`].
 pub(super) fn partition(broker: &BrokerClient, group: &KafkaString) -> Result<u16, Problem> {
-    Ok(super::coordinator::partition_of(&stored_name(broker, group)?))
+    Ok(super::coordinator::partition_of(&watched_name(broker, group)?))
 }
 
 /// The error code of a problem with a group.
@@ -78,34 +122,37 @@ pub(super) fn code(problem: &Problem) -> i16 {
     code.into()
 }
 
-/// Waits until `outcome` is there. It is called after each change of the group.
+/// Waits until the outcome for a member is there and stored. `outcome` is called after each change of the group.
 async fn wait<T>(
-    group: &KafkaGroup,
+    found: &CoordinatedGroup,
+    member: &str,
     mut outcome: impl FnMut(&mut GroupMembers) -> Result<Option<T>, ErrorCode>,
-) -> Result<T, ErrorCode> {
-    let mut changes = group.changed.subscribe();
-    loop {
-        let until = {
-            let mut membership = group.membership();
-            let generation = (membership.generation, membership.state);
-            let found = outcome(&mut membership);
-            if generation != (membership.generation, membership.state) {
-                group.changed.send_replace(());
-            }
-            match found {
-                Ok(None) => {
-                    let latest = Instant::now() + WAIT;
-                    membership.deadline().map_or(latest, |deadline| deadline.min(latest))
-                }
-                Ok(Some(outcome)) => return Ok(outcome),
-                Err(error) => return Err(error),
-            }
-        };
+) -> Result<T, i16> {
+    let mut changes = found.group.changed.subscribe();
+    while found.coordinator.is_current() {
+        let (result, deadline) = update(&found.group, |members| (outcome(members), members.deadline()));
+        if let Some(outcome) = result? {
+            found.save(member).await.map_err(|problem| code(&problem))?;
+            return Ok(outcome);
+        }
+        let latest = Instant::now() + WAIT;
         tokio::select! {
             _changed = changes.changed() => {}
-            () = sleep_until(until) => {}
+            () = sleep_until(deadline.map_or(latest, |deadline| deadline.min(latest))) => {}
         }
     }
+    Err(ErrorCode::NotCoordinator.into())
+}
+
+/// Wakes the waiting requests if `change` leads to another phase.
+fn update<T>(group: &KafkaGroup, change: impl FnOnce(&mut GroupMembers) -> T) -> T {
+    let members = &mut group.lock().classic;
+    let before = (members.generation, members.state);
+    let result = change(members);
+    if before != (members.generation, members.state) {
+        group.changed.send_replace(());
+    }
+    result
 }
 
 fn millis(ms: i32) -> Duration {
@@ -123,26 +170,27 @@ pub(super) async fn join(
         request.member_id.clone()
     };
     // The field may only be null since version 7.
-    let protocol_name = Some(KafkaString::default());
+    let protocol_name = (version < 7).then(KafkaString::default);
     let refused = |code: i16| {
         JoinGroupResponseData::default()
             .with_error_code(code)
             .with_generation_id(-1)
             .with_protocol_name(protocol_name.clone())
-            .with_member_id(id.clone())
+            .with_member_id(request.member_id.clone())
     };
     let found = match find(&context, &request.group_id).await {
         Ok(found) => found,
         Err(problem) => return refused(code(&problem)),
     };
     if version >= ID_FIRST_VERSION && request.member_id.is_empty() && request.group_instance_id.is_none() {
-        return refused(ErrorCode::MemberIdRequired.into());
+        return refused(ErrorCode::MemberIdRequired.into()).with_member_id(id);
     }
     let protocols =
         request.protocols.into_iter().map(|protocol| (protocol.name.to_string(), protocol.metadata));
     let session = millis(request.session_timeout_ms);
+    let instance = request.group_instance_id.as_ref().map(KafkaString::as_str);
     let info = JoiningMember {
-        instance: request.group_instance_id.map(|instance| instance.to_string()),
+        instance: instance.map(str::to_owned),
         session,
         // Clients of version 0 have one timeout for both.
         rebalance: if version == 0 { session } else { millis(request.rebalance_timeout_ms) },
@@ -151,36 +199,35 @@ pub(super) async fn join(
         host: context.client.to_string(),
     };
     let joined = {
-        let mut membership = found.group.membership();
+        let mut group = found.group.lock();
         // Both kinds of members cannot share partitions. The client waits, because the others may have stopped already.
-        if found.group.consumers().current_epoch(Instant::now()).is_some() {
+        if group.consumers.current_epoch(Instant::now()).is_some() {
             Err(ErrorCode::CoordinatorLoadInProgress)
         } else {
-            membership.join(Instant::now(), id.as_str(), request.protocol_type.as_str(), info)
+            group.classic.check_instance(request.member_id.as_str(), instance).and_then(|()| {
+                group.classic.join(Instant::now(), id.as_str(), request.protocol_type.as_str(), info)
+            })
         }
     };
     found.group.changed.send_replace(());
     if let Err(error) = joined {
         return refused(error.into());
     }
-    let response = wait(&found.group, |membership| {
+    let response = wait(&found, id.as_str(), |membership| {
+        membership.check_instance(id.as_str(), instance)?;
         let has_ended = membership.joined(Instant::now(), id.as_str())?;
         Ok(has_ended.then(|| joined_response(membership, &id)))
     });
-    response.await.unwrap_or_else(|error| refused(error.into()))
+    response.await.unwrap_or_else(refused)
 }
 
 fn joined_response(membership: &GroupMembers, id: &KafkaString) -> JoinGroupResponseData {
-    let subscription = |protocols: &[(String, Bytes)]| {
-        let chosen = protocols.iter().find(|(name, _)| *name == membership.protocol);
-        chosen.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
-    };
     let is_leader = membership.leader == id.as_str();
     let members = membership.members.iter().filter(|_| is_leader).map(|(id, member)| {
         JoinGroupResponseMember::default()
             .with_member_id(id.clone().into())
             .with_group_instance_id(member.info.instance.clone().map(Into::into))
-            .with_metadata(subscription(&member.info.protocols))
+            .with_metadata(member.info.subscription(&membership.protocol).unwrap_or_default())
     });
     JoinGroupResponseData::default()
         .with_generation_id(membership.generation)
@@ -198,29 +245,17 @@ pub(super) async fn sync(context: KafkaContext, request: SyncGroupRequestData) -
         Err(problem) => return refused(code(&problem)),
     };
     let (id, generation) = (request.member_id.as_str(), request.generation_id);
-    let checked = found.group.membership().check(Instant::now(), id, generation);
-    if let Err(error) = checked {
-        return refused(error.into());
+    if request.assignments.iter().any(|one| one.assignment.len() > MEMBER_BYTES_MAX) {
+        return refused(ErrorCode::InvalidRequest.into());
     }
-    if !request.assignments.is_empty() {
-        if request.assignments.iter().any(|one| one.assignment.len() > MEMBER_BYTES_MAX) {
-            return refused(ErrorCode::InvalidRequest.into());
-        }
-        // A coordinator that was replaced cannot store this, and therefore assigns nothing.
-        let entry = GroupEntry { generation: Some(generation), ..GroupEntry::default() };
-        if let Err(problem) = found.coordinator.store(&found.name, entry).await {
-            return refused(code(&problem));
-        }
-        let assignments = request.assignments.into_iter();
-        let assignments = assignments.map(|one| (one.member_id.to_string(), one.assignment)).collect();
-        let mut membership = found.group.membership();
-        if membership.generation == generation {
+    let assignments = request.assignments.into_iter();
+    let mut assignments = Some(assignments.map(|one| (one.member_id.to_string(), one.assignment)).collect());
+    let assignment = wait(&found, id, |membership| {
+        membership.check_instance(id, request.group_instance_id.as_ref().map(KafkaString::as_str))?;
+        if let Some(assignments) = assignments.take() {
+            membership.check(Instant::now(), id, generation)?;
             membership.assign(Instant::now(), id, assignments);
         }
-        drop(membership);
-        found.group.changed.send_replace(());
-    }
-    let assignment = wait(&found.group, |membership| {
         let assignment = membership.assignment(Instant::now(), id, generation)?;
         Ok(assignment
             .map(|assignment| (assignment, membership.protocol_type.clone(), membership.protocol.clone())))
@@ -230,25 +265,19 @@ pub(super) async fn sync(context: KafkaContext, request: SyncGroupRequestData) -
             .with_protocol_type(Some(protocol_type.into()))
             .with_protocol_name(Some(protocol.into()))
             .with_assignment(assignment),
-        Err(error) => refused(error.into()),
+        Err(code) => refused(code),
     }
 }
 
 pub(super) async fn heartbeat(context: KafkaContext, request: HeartbeatRequestData) -> HeartbeatResponseData {
     let code = match find(&context, &request.group_id).await {
         Ok(found) => {
-            let mut membership = found.group.membership();
-            let before = membership.state;
-            let checked = membership.check(Instant::now(), request.member_id.as_str(), request.generation_id);
-            let code = match (checked, membership.state) {
-                (Err(error), _) => error,
-                (Ok(()), GroupPhase::Joining { .. }) => ErrorCode::RebalanceInProgress,
-                (Ok(()), _) => ErrorCode::None,
-            };
-            if membership.state != before {
-                found.group.changed.send_replace(());
-            }
-            code.into()
+            let id = request.member_id.as_str();
+            let checked = update(&found.group, |membership| {
+                membership.check_instance(id, request.group_instance_id.as_ref().map(KafkaString::as_str))?;
+                membership.assignment(Instant::now(), id, request.generation_id)
+            });
+            checked.err().unwrap_or(ErrorCode::None).into()
         }
         Err(problem) => code(&problem),
     };
@@ -266,14 +295,12 @@ pub(super) async fn leave(
     };
     let leave = |id: &KafkaString, instance: Option<&KafkaString>| {
         let left =
-            found.group.membership().leave(Instant::now(), id.as_str(), instance.map(KafkaString::as_str));
+            found.group.lock().classic.leave(Instant::now(), id.as_str(), instance.map(KafkaString::as_str));
         found.group.changed.send_replace(());
         left.err().unwrap_or(ErrorCode::None).into()
     };
     // Since version 3, a request names several members.
-    if version < 3 {
-        return LeaveGroupResponseData::default().with_error_code(leave(&request.member_id, None));
-    }
+    let only = if version < 3 { leave(&request.member_id, None) } else { error::NONE };
     let members = request.members.into_iter().map(|member| {
         let code = leave(&member.member_id, member.group_instance_id.as_ref());
         MemberResponse::default()
@@ -281,7 +308,9 @@ pub(super) async fn leave(
             .with_member_id(member.member_id)
             .with_group_instance_id(member.group_instance_id)
     });
-    LeaveGroupResponseData::default().with_members(members.collect())
+    let response = LeaveGroupResponseData::default().with_members(members.collect());
+    let saved = found.coordinator.save(&found.name).await;
+    response.with_error_code(saved.map_or_else(|problem| code(&problem), |()| only))
 }
 
 fn state_name(state: GroupPhase) -> KafkaString {
@@ -302,10 +331,10 @@ pub(super) async fn describe(
     for group in request.groups {
         let described = match find(&context, &group).await {
             Ok(found) => {
-                found.group.membership().tick(Instant::now());
-                let has_consumers = found.group.consumers().current_epoch(Instant::now()).is_some();
-                if found.group.exists() && !has_consumers {
-                    describe_members(&found.group.membership())
+                let mut group = found.group.lock();
+                group.members(Instant::now());
+                if group.exists() && group.consumers.members.is_empty() {
+                    describe_members(&group.classic)
                 } else {
                     let unknown =
                         DescribedGroup::default().with_group_state(KafkaString::from_static("Dead"));
@@ -326,21 +355,22 @@ pub(super) async fn describe(
 
 fn describe_members(membership: &GroupMembers) -> DescribedGroup {
     let members = membership.members.iter().map(|(id, member)| {
-        let protocols = member.info.protocols.iter();
-        let subscription =
-            protocols.filter(|(name, _)| *name == membership.protocol).map(|(_, it)| it.clone());
         DescribedGroupMember::default()
             .with_member_id(id.clone().into())
             .with_group_instance_id(member.info.instance.clone().map(Into::into))
             .with_client_id(member.info.client.clone().into())
             .with_client_host(format!("/{}", member.info.host).into())
-            .with_member_metadata(subscription.last().unwrap_or_default())
+            .with_member_metadata(member.info.subscription(&membership.protocol).unwrap_or_default())
             .with_member_assignment(member.assignment.clone())
     });
     DescribedGroup::default()
         .with_group_state(state_name(membership.state))
         .with_protocol_type(membership.protocol_type.clone().into())
-        .with_protocol_data(membership.protocol.clone().into())
+        .with_protocol_data(if membership.state == GroupPhase::Stable {
+            membership.protocol.clone().into()
+        } else {
+            KafkaString::default()
+        })
         .with_members(members.collect())
 }
 
@@ -351,17 +381,16 @@ pub(super) async fn list(context: KafkaContext, request: ListGroupsRequestData) 
     for coordinator in context.coordinators.all(&context.broker).await {
         for (stored, group) in coordinator.groups().iter() {
             let Some(name) = context.broker.caller.own_registration(&rules, stored) else { continue };
-            let has_consumers = group.consumers().current_epoch(Instant::now()).is_some();
-            group.membership().tick(Instant::now());
+            let mut group = group.lock();
+            group.members(Instant::now());
             if !group.exists() {
                 continue;
             }
-            let (kind, protocol, state) = if has_consumers {
-                let phase = group.consumers().phase();
-                ("consumer", KafkaString::from_static("consumer"), KafkaString::from_static(phase.name()))
+            let (kind, protocol, state) = if group.consumers.members.is_empty() {
+                ("classic", group.classic.protocol_type.clone().into(), state_name(group.classic.state))
             } else {
-                let membership = group.membership();
-                ("classic", membership.protocol_type.clone().into(), state_name(membership.state))
+                let phase = group.consumers.phase();
+                ("consumer", KafkaString::from_static(CONSUMERS), KafkaString::from_static(phase.name()))
             };
             let is_wanted = |filter: &[KafkaString], value: &str| {
                 filter.is_empty() || filter.iter().any(|wanted| wanted.as_str().eq_ignore_ascii_case(value))
@@ -388,16 +417,20 @@ pub(super) async fn delete(
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let code = match find(&context, &group).await {
-            Ok(CoordinatedGroup { group, .. }) if group.current_generation(Instant::now()).is_some() => {
-                ErrorCode::NonEmptyGroup.into()
-            }
-            Ok(CoordinatedGroup { coordinator, name, .. }) => match coordinator.delete(&name).await {
-                Ok(()) => error::NONE,
-                Err(problem) => code(&problem),
-            },
+            Ok(found) => found.change(deletion).await.err().unwrap_or(error::NONE),
             Err(problem) => code(&problem),
         };
         results.push(DeletableGroupResult::default().with_group_id(group).with_error_code(code));
     }
     DeleteGroupsResponseData::default().with_results(results)
+}
+
+fn deletion(group: &mut GroupState) -> Result<GroupEntry, ErrorCode> {
+    if group.members(Instant::now()) > 0 {
+        return Err(ErrorCode::NonEmptyGroup);
+    }
+    if !group.exists() {
+        return Err(ErrorCode::GroupIdNotFound);
+    }
+    Ok(GroupEntry { deleted: true, ..GroupEntry::default() })
 }

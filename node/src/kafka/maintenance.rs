@@ -35,6 +35,11 @@ impl Coordinators {
                     if let Err(problem) = self.update_metrics(&service, &broker).await {
                         tracing::debug!(%problem, "the metrics of Kafka's consumer groups keep their values");
                     }
+                    for coordinator in self.all(&broker).await {
+                        if let Err(problem) = coordinator.expire_members().await {
+                            tracing::debug!(%problem, "silent members of Kafka's consumer groups stay in the log");
+                        }
+                    }
                     if begin >= next_cleaning {
                         next_cleaning = begin + CLEANING_INTERVAL;
                         self.clean(&broker).await;

@@ -8,17 +8,23 @@
 //!                        a member joins, leaves, or is silent for too long
 //! ```
 
-use std::collections::BTreeMap;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kacrab_protocol::generated::ErrorCode;
+use kacrab_protocol::generated::{ConsumerProtocolSubscriptionData, ErrorCode};
 use tokio::time::Instant;
 
+pub(super) use stored::{StoredClassicMember, StoredGeneration};
+
+/// The kind of groups whose members share partitions. Those of Kafka Connect share other work.
+pub(super) const CONSUMERS: &str = "consumer";
 /// How long the first member waits for others, so that a group that starts needs one rebalance and not many.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 const MEMBERS_MAX: usize = 1_000;
-/// Bytes of a member's subscription, and of its assignment.
+/// Bytes of a member's subscriptions, and of its assignment. A member must fit into a batch of the log.
 pub(super) const MEMBER_BYTES_MAX: usize = 256 << 10;
 /// Bounds of the time after which a silent member is removed.
 const SESSION_MIN: Duration = Duration::from_secs(1);
@@ -46,6 +52,26 @@ pub(super) struct JoiningMember {
     pub protocols: Vec<(String, Bytes)>,
     pub client: String,
     pub host: String,
+}
+
+impl JoiningMember {
+    fn bytes(&self) -> usize {
+        let protocols: usize = self.protocols.iter().map(|(name, bytes)| 8 + name.len() + bytes.len()).sum();
+        protocols + self.client.len() + self.instance.as_ref().map_or(0, String::len)
+    }
+
+    /// The subscription in the format of a protocol.
+    pub fn subscription(&self, protocol: &str) -> Option<Bytes> {
+        self.protocols.iter().find(|(name, _)| name == protocol).map(|(_, bytes)| bytes.clone())
+    }
+
+    /// The topics of a consumer's subscription. All versions of it begin like the first one.
+    pub fn topics(&self, protocol: &str) -> Option<BTreeSet<String>> {
+        let mut bytes = self.subscription(protocol)?;
+        let _version = kacrab_protocol::primitives::read_i16(&mut bytes).ok()?;
+        let subscription = ConsumerProtocolSubscriptionData::read(&mut bytes, 0).ok()?;
+        Some(subscription.topics.iter().map(ToString::to_string).collect())
+    }
 }
 
 #[derive(Debug)]
@@ -174,7 +200,7 @@ impl GroupMembers {
         self.tick(now);
         info.session = info.session.clamp(SESSION_MIN, SESSION_MAX);
         info.rebalance = info.rebalance.clamp(SESSION_MIN, SESSION_MAX);
-        if info.protocols.iter().any(|(_, metadata)| metadata.len() > MEMBER_BYTES_MAX) {
+        if id.len() + protocol_type.len() + info.bytes() > MEMBER_BYTES_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
         let others = || self.members.iter().filter(|(other, _)| *other != id);
@@ -186,10 +212,8 @@ impl GroupMembers {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        if let Some(instance) = &info.instance {
-            // The member was started again before its old session has ended.
-            self.members
-                .retain(|other, member| other == id || member.info.instance.as_ref() != Some(instance));
+        if self.replace_instance(now, id, &info) {
+            return Ok(());
         }
         let is_unchanged = self.members.get(id).is_some_and(|member| member.info.protocols == info.protocols);
         if is_unchanged && id != self.leader && matches!(self.state, GroupPhase::Syncing | GroupPhase::Stable)
@@ -201,18 +225,49 @@ impl GroupMembers {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         protocol_type.clone_into(&mut self.protocol_type);
-        let is_first = self.state == GroupPhase::Empty;
-        if !matches!(self.state, GroupPhase::Joining { .. }) {
-            self.rebalance(now);
-        }
-        if is_first {
-            self.state =
-                GroupPhase::Joining { not_before: now + FIRST_DELAY, deadline: now + info.rebalance };
-        }
+        let deadline = now + info.rebalance;
         let member = GroupMember { info, assignment: Bytes::new(), has_joined: true, last_seen: now };
         self.members.insert(id.to_owned(), member);
-        self.tick(now);
-        Ok(())
+        match self.state {
+            GroupPhase::Empty => self.state = GroupPhase::Joining { not_before: now + FIRST_DELAY, deadline },
+            GroupPhase::Syncing | GroupPhase::Stable => self.rebalance(now),
+            GroupPhase::Joining { .. } => {}
+        }
+        self.joined(now, id).map(drop)
+    }
+
+    /// The id of the member with this `group.instance.id`.
+    fn id_of(&self, instance: Option<&str>) -> Option<&String> {
+        let instance = Some(instance?);
+        self.members.iter().find(|(_, member)| member.info.instance.as_deref() == instance).map(|(id, _)| id)
+    }
+
+    /// # Errors
+    /// If a newer member has the same `group.instance.id`.
+    pub fn check_instance(&self, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
+        let is_replaced = !id.is_empty() && self.id_of(instance).is_some_and(|current| current != id);
+        if is_replaced { Err(ErrorCode::FencedInstanceId) } else { Ok(()) }
+    }
+
+    /// Removes the predecessor of an instance that was restarted within its session. Returns whether the instance continues with
+    /// the same assignment, without a rebalance.
+    fn replace_instance(&mut self, now: Instant, id: &str, info: &JoiningMember) -> bool {
+        let previous = self.id_of(info.instance.as_deref()).filter(|other| *other != id).cloned();
+        let Some((previous, member)) = previous.and_then(|id| self.members.remove_entry(&id)) else {
+            return false;
+        };
+        let topics = info.topics(&self.protocol);
+        if self.state != GroupPhase::Stable
+            || topics.is_none()
+            || topics != member.info.topics(&self.protocol)
+        {
+            return false;
+        }
+        if self.leader == previous {
+            id.clone_into(&mut self.leader);
+        }
+        self.members.insert(id.to_owned(), GroupMember { info: info.clone(), last_seen: now, ..member });
+        true
     }
 
     /// Whether the rebalance that a member waits for has ended.
@@ -281,11 +336,9 @@ impl GroupMembers {
     /// # Errors
     /// If there is no such member.
     pub fn leave(&mut self, now: Instant, id: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
-        let is_meant = |(other, member): &(&String, &GroupMember)| {
-            if id.is_empty() { member.info.instance.as_deref() == instance } else { *other == id }
-        };
-        let found = self.members.iter().find(is_meant).map(|(id, _)| id.clone());
-        self.members.remove(&found.ok_or(ErrorCode::UnknownMemberId)?);
+        self.check_instance(id, instance)?;
+        let found = if id.is_empty() { self.id_of(instance).cloned() } else { Some(id.to_owned()) };
+        found.and_then(|id| self.members.remove(&id)).ok_or(ErrorCode::UnknownMemberId)?;
         if !matches!(self.state, GroupPhase::Joining { .. }) || self.members.is_empty() {
             self.rebalance(now);
         }
@@ -295,103 +348,4 @@ impl GroupMembers {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SESSION: Duration = Duration::from_secs(10);
-
-    fn member(protocols: &[&'static str]) -> JoiningMember {
-        let protocols = protocols.iter().map(|name| ((*name).to_owned(), Bytes::from_static(b"topics")));
-        JoiningMember {
-            instance: None,
-            session: SESSION,
-            rebalance: 3 * SESSION,
-            protocols: protocols.collect(),
-            client: "test".into(),
-            host: "127.0.0.1".into(),
-        }
-    }
-
-    /// A stable group of these members.
-    fn stable(now: Instant, ids: &[&str]) -> GroupMembers {
-        let mut group = GroupMembers::default();
-        for id in ids {
-            group.join(now, id, "consumer", member(&["range"])).unwrap();
-        }
-        let now = now + FIRST_DELAY;
-        assert_eq!(group.joined(now, ids[0]), Ok(true));
-        let assignments = ids.iter().map(|id| ((*id).to_owned(), Bytes::from((*id).to_owned())));
-        group.assign(now, &group.leader.clone(), assignments.collect());
-        assert_eq!(group.state, GroupPhase::Stable);
-        group
-    }
-
-    #[test]
-    fn members_that_start_together_need_one_rebalance() {
-        let now = Instant::now();
-        let mut group = stable(now, &["a", "b", "c"]);
-        assert_eq!(group.generation, 1);
-        assert_eq!(group.assignment(now, "b", 1), Ok(Some("b".into())));
-        assert_eq!(group.assignment(now, "x", 1), Err(ErrorCode::UnknownMemberId));
-    }
-
-    #[test]
-    fn a_new_member_waits_until_all_others_have_joined_again() {
-        let now = Instant::now() + FIRST_DELAY;
-        let mut group = stable(now, &["a", "b"]);
-        let now = now + FIRST_DELAY;
-        group.join(now, "c", "consumer", member(&["range"])).unwrap();
-        assert_eq!(group.joined(now, "c"), Ok(false));
-        assert_eq!(group.assignment(now, "a", 1), Err(ErrorCode::RebalanceInProgress));
-        group.join(now, "a", "consumer", member(&["range"])).unwrap();
-        assert_eq!(group.joined(now, "c"), Ok(false));
-        group.join(now, "b", "consumer", member(&["range"])).unwrap();
-        assert_eq!((group.joined(now, "c"), group.generation), (Ok(true), 2));
-        assert_eq!(group.check(now, "a", 1), Err(ErrorCode::IllegalGeneration), "an old assignment");
-    }
-
-    #[test]
-    fn silent_members_are_removed() {
-        let now = Instant::now();
-        let mut group = stable(now, &["a", "b"]);
-        let later = now + SESSION;
-        group.check(later, "a", 1).unwrap();
-        let later = later + SESSION / 2 + FIRST_DELAY;
-        assert_eq!(group.assignment(later, "a", 1), Err(ErrorCode::RebalanceInProgress));
-        group.join(later, "a", "consumer", member(&["range"])).unwrap();
-        assert_eq!(group.joined(later, "a"), Ok(true));
-        assert_eq!(group.members.len(), 1);
-    }
-
-    #[test]
-    fn a_rebalance_ends_without_members_that_do_not_join() {
-        let now = Instant::now();
-        let mut group = stable(now, &["a", "b"]);
-        group.join(now + SESSION / 2, "c", "consumer", member(&["range"])).unwrap();
-        let end = now + SESSION / 2 + 3 * SESSION;
-        assert_eq!(group.joined(end, "c"), Ok(true));
-        assert_eq!(group.members.len(), 1);
-        assert_eq!(group.leader, "c");
-    }
-
-    #[test]
-    fn the_last_member_leaves_an_empty_group() {
-        let now = Instant::now();
-        let mut group = stable(now, &["a"]);
-        group.leave(now, "a", None).unwrap();
-        assert_eq!(group.state, GroupPhase::Empty);
-        assert_eq!(group.leave(now, "a", None), Err(ErrorCode::UnknownMemberId));
-    }
-
-    #[test]
-    fn members_agree_on_a_protocol() {
-        let now = Instant::now();
-        let mut group = GroupMembers::default();
-        group.join(now, "a", "consumer", member(&["sticky", "range"])).unwrap();
-        group.join(now, "b", "consumer", member(&["range"])).unwrap();
-        let refused = group.join(now, "c", "consumer", member(&["sticky"]));
-        assert_eq!(refused, Err(ErrorCode::InconsistentGroupProtocol));
-        assert_eq!(group.joined(now + FIRST_DELAY, "a"), Ok(true));
-        assert_eq!(group.protocol, "range");
-    }
-}
+mod tests;

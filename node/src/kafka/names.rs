@@ -1,7 +1,9 @@
 //! Names and numbers of topics and partitions in requests.
 
+use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
 use hcube_core::ids::TopicId;
+use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
@@ -51,4 +53,15 @@ pub(super) fn uuid(TopicId(id): TopicId) -> KafkaUuid {
 pub(super) fn partition_number(index: i32) -> Result<u16, Problem> {
     u16::try_from(index)
         .map_err(|_| Problem::new(Code::UnknownPartition, format!("partition {index} does not exist")))
+}
+
+/// # Errors
+/// `unknown-partition`.
+pub(super) fn existing_partition(topic: &Topic, index: i32) -> Result<u16, Problem> {
+    let partition = partition_number(index)?;
+    if partition < topic.partitions {
+        Ok(partition)
+    } else {
+        Err(unknown_partition(partition, topic.partitions))
+    }
 }

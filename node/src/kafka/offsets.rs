@@ -1,11 +1,13 @@
 //! Finds offsets, and deletes the records before an offset.
 
+use std::sync::Arc;
+
 use futures_util::StreamExt as _;
 use hcube_api::Problem;
-use hcube_api::messages::Start;
 use hcube_broker::Request as BrokerRequest;
 use hcube_broker::request::StartPosition;
 use hcube_core::access::Verb;
+use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     DeleteRecordsPartitionResult, DeleteRecordsRequestData, DeleteRecordsResponseData,
@@ -14,11 +16,10 @@ use kacrab_protocol::generated::{
 };
 
 use super::error;
-use super::names::{parse_name, partition_number};
+use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
 use crate::service::broker::topic_ref;
 use crate::service::caller::{SUBSCRIBE, TopicAccess};
-use crate::service::reader::partitions::resolve_offsets;
 use crate::service::reader::{ReadLimits, TopicReader};
 
 /// Partitions that are looked up at the same time.
@@ -70,7 +71,9 @@ async fn find(
         let from = match wanted.timestamp {
             LATEST | GREATEST_TIMESTAMP => StartPosition::Latest,
             EARLIEST | EARLIEST_LOCAL => StartPosition::Earliest,
-            time => StartPosition::Timestamp(u64::try_from(time).unwrap_or_default()),
+            time @ 0.. => StartPosition::Timestamp(time.cast_unsigned()),
+            // Positions in tiered storage.
+            _ => return Ok((-1, -1)),
         };
         let one = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
         let mut chunk = reader.read(partition, from, one).await?;
@@ -101,6 +104,7 @@ pub(super) async fn delete_records(
                 Ok(name) => delete_before(&context, &name, partition.partition_index, partition.offset).await,
                 Err(problem) => Err(problem),
             };
+            context.audit("DeleteRecords", &topic.name, deleted.as_ref().map(drop));
             let result =
                 DeleteRecordsPartitionResult::default().with_partition_index(partition.partition_index);
             partitions.push(match deleted {
@@ -115,12 +119,21 @@ pub(super) async fn delete_records(
 
 /// Deletes the records before an offset. -1 stands for all.
 async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: i64) -> Result<i64, Problem> {
-    let partition = partition_number(index)?;
-    let before = &u64::try_from(offset).map_or(Start::Latest, Start::Offset);
-    let delete = |topic| async move {
-        let offsets = resolve_offsets(&context.broker, &topic, before, Some(partition)).await?;
-        let before = offsets.get(&partition).copied().unwrap_or_default();
-        if before > 0 {
+    let from =
+        if offset == LATEST { StartPosition::Latest } else { StartPosition::Offset(offset.cast_unsigned()) };
+    let delete = |topic: Arc<Topic>| async move {
+        let partition = existing_partition(&topic, index)?;
+        let broker = context.broker.clone();
+        let reader = TopicReader {
+            broker,
+            topic: Arc::clone(&topic),
+            replica: None,
+            leader: true,
+            skips_deleted: true,
+        };
+        let chunk = reader.read(partition, from, ReadLimits { records: 1, bytes: 1, wait_ms: 0 }).await?;
+        let before = chunk.from;
+        if before > chunk.log_start {
             let request = BrokerRequest::DeleteRecords { topic: topic_ref(&topic), partition, before };
             context.broker.request(request).await?;
         }

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use hcube_api::Problem;
 use hcube_api::messages::{PublishAck, PublishRequest};
+use hcube_api::{Code, Problem};
 use hcube_broker::{Answer, Request as BrokerRequest};
 use hcube_core::record::kafka::KafkaBatch;
-use hcube_core::record::{Batch, BatchError, BatchProducer, BatchSummary};
+use hcube_core::record::{Batch, BatchError, BatchProducer, BatchSummary, HEADER_BYTES};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData, PartitionProduceResponse,
@@ -16,6 +16,7 @@ use kacrab_protocol::generated::{
 use super::error;
 use super::names::{TopicKey, partition_number};
 use super::request::{KafkaContext, KafkaRequest};
+use super::topic_settings::{batch_bytes_max, has_append_times};
 use crate::service::append::append_batch;
 use crate::service::blocking::run_blocking;
 use crate::service::broker::topic_ref;
@@ -51,7 +52,11 @@ impl Upload {
             let mut batches = Vec::with_capacity(data.partition_data.len());
             for partition in data.partition_data {
                 let bytes = partition.records.unwrap_or_default();
-                batches.push((partition.index, check(caller, bytes).await));
+                let batch = match body.acks {
+                    -1..=1 => check(caller, bytes).await,
+                    acks => Err(Problem::invalid("acks must be 0, 1 or all").with("acks", acks)),
+                };
+                batches.push((partition.index, batch));
             }
             topics.push(TopicUpload { topic: TopicKey::new(data.name, data.topic_id), batches });
         }
@@ -100,11 +105,17 @@ async fn append(
     index: i32,
     batch: CheckedBatch,
 ) -> PartitionProduceResponse {
-    match try_append(context, name, index, batch).await {
+    let meta = context.broker.handle.meta();
+    let settings = meta.topic(name).map(|topic| meta.annotations(topic.id));
+    match try_append(context, name, index, batch, settings.and_then(batch_bytes_max)).await {
         Ok(ack) => PartitionProduceResponse::default()
             .with_index(index)
-            // Without a time, because consumers see that of the producer.
-            .with_base_offset(ack.offset.cast_signed()),
+            .with_base_offset(ack.offset.cast_signed())
+            .with_log_append_time_ms(if settings.is_some_and(has_append_times) {
+                ack.timestamp_ms.cast_signed()
+            } else {
+                -1
+            }),
         Err(problem) => {
             let response = refuse(index, &problem);
             if response.error_code != i16::from(ErrorCode::UnknownProducerId) {
@@ -121,7 +132,14 @@ async fn try_append(
     name: &Name,
     index: i32,
     (batch, summary): CheckedBatch,
+    bytes_max: Option<usize>,
 ) -> Result<PublishAck, Problem> {
+    let bytes = batch.bytes().len() - HEADER_BYTES;
+    if let Some(limit) = bytes_max.filter(|limit| bytes > *limit) {
+        context.broker.topic(name, PUBLISH).await?;
+        let detail = format!("the batch has {bytes} bytes, and topic {name} has max.message.bytes={limit}");
+        return Err(Problem::new(Code::BatchTooLarge, detail));
+    }
     PublishRequest::check_batch(&batch, summary, context.service.config.publish)?;
     let batch = batch.for_level(context.broker.handle.meta().feature_level)?;
     Ok(append_batch(&context.broker, name, partition_number(index)?, &batch).await?.ack)

@@ -19,7 +19,8 @@ use tokio::time::Instant;
 use super::coordinator::{
     Coordinator, Coordinators, KafkaGroup, PARTITIONS, member_of, partition_of, topic_name,
 };
-use super::membership::GroupMembers;
+use super::group_state::GroupState;
+use super::membership::{CONSUMERS, GroupMembers};
 use super::stored_group::{Commit, GroupEntry};
 use crate::service::broker::BrokerClient;
 use crate::service::caller::SUBSCRIBE;
@@ -27,8 +28,6 @@ use crate::service::groups::age_seconds;
 use crate::service::reader::partitions::{CONCURRENCY, resolve_offsets};
 use crate::service::reader::{ReadLimits, TopicReader};
 
-/// The kind of groups whose members share partitions. Those of Kafka Connect share other work.
-const CONSUMERS: &str = "consumer";
 /// Reads only the position and the time of a record.
 const ONE_RECORD: ReadLimits = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
 
@@ -138,7 +137,6 @@ impl Coordinators {
         reset: &ResetGroup,
     ) -> Result<KafkaGroupDescription, Problem> {
         let (coordinator, found) = self.find(broker, topic, group).await?;
-        found.check_empty()?;
         let offsets = resolve_offsets(broker, &found.topic, &reset.to, reset.partition).await?;
         let mut entry = GroupEntry::default();
         let reader = reader(broker, &found.topic);
@@ -152,7 +150,7 @@ impl Coordinators {
             entry.commits.push((found.topic.id, partition, commit));
         }
         let stored = broker.registered_name(group)?;
-        coordinator.store(&stored, entry).await?;
+        coordinator.change(&stored, if_empty(group.clone(), entry)).await??;
         // Not by a new search: another peer may coordinate the group by now, and the change must not be repeated.
         let changed = in_topics(&*coordinator.group(&stored)?, group, &broker.handle.meta());
         let changed = changed.into_iter().find(|changed| changed.topic.id == found.topic.id);
@@ -170,9 +168,8 @@ impl Coordinators {
         group: &Name,
     ) -> Result<(), Problem> {
         let (coordinator, found) = self.find(broker, topic, group).await?;
-        found.check_empty()?;
         let entry = GroupEntry { deleted_topics: [found.topic.id].into(), ..GroupEntry::default() };
-        coordinator.store(&broker.registered_name(group)?, entry).await
+        coordinator.change(&broker.registered_name(group)?, if_empty(group.clone(), entry)).await?
     }
 
     async fn find(
@@ -205,25 +202,20 @@ fn unknown_group(topic: &Name, group: &Name) -> Problem {
 /// The topics in which a group has offsets or consumers.
 fn in_topics(group: &KafkaGroup, name: &Name, meta: &Meta) -> Vec<GroupInTopic> {
     let mut used: BTreeMap<TopicId, BTreeMap<u16, PartitionUse>> = BTreeMap::new();
-    let mut membership = group.membership();
-    membership.tick(Instant::now());
-    for (topic, partition, consumer) in assigned(&membership) {
+    let mut group = group.lock();
+    let members = u32::try_from(group.members(Instant::now())).unwrap_or(u32::MAX);
+    for (topic, partition, consumer) in assigned(&group.classic) {
         if let Some(topic) = topic.parse().ok().and_then(|name| meta.topic(&name)) {
             used.entry(topic.id).or_default().entry(partition).or_default().consumer = Some(consumer);
         }
     }
-    drop(membership);
-    let mut consumers = group.consumers();
-    consumers.tick(Instant::now());
-    for member in consumers.members.values() {
+    for member in group.consumers.members.values() {
         for (topic, partition) in member.assigned.keys() {
             let consumer = consumer_name(&member.info.client, &member.info.host);
             used.entry(*topic).or_default().entry(*partition).or_default().consumer = Some(consumer);
         }
     }
-    drop(consumers);
-    let members = u32::try_from(group.members()).unwrap_or(u32::MAX);
-    for ((topic, partition), commit) in &group.stored().commits {
+    for ((topic, partition), commit) in &group.stored.commits {
         used.entry(*topic).or_default().entry(*partition).or_default().committed = Some(commit.offset);
     }
     let in_topic = |(topic, partitions)| {
@@ -264,21 +256,22 @@ fn reader(broker: &BrokerClient, topic: &Arc<Topic>) -> TopicReader {
     TopicReader { broker, topic, replica: None, leader: true, skips_deleted: true }
 }
 
-impl GroupInTopic {
-    /// # Errors
-    /// `not-empty`.
-    fn check_empty(&self) -> Result<(), Problem> {
-        let Self { name, members, .. } = self;
-        if *members == 0 {
-            return Ok(());
+/// Refuses a change with `not-empty` if the group has members.
+fn if_empty(name: Name, entry: GroupEntry) -> impl FnOnce(&mut GroupState) -> Result<GroupEntry, Problem> {
+    move |group| {
+        let members = group.members(Instant::now());
+        if members == 0 {
+            return Ok(entry);
         }
         let detail = format!(
             "consumer group {name} has {members} consumers, which would overwrite the change; stop them first, or wait until \
              their sessions have timed out"
         );
-        Err(Problem::new(Code::NotEmpty, detail).with("members", *members))
+        Err(Problem::new(Code::NotEmpty, detail).with("members", members))
     }
+}
 
+impl GroupInTopic {
     async fn describe(self, broker: &BrokerClient) -> Result<KafkaGroupDescription, Problem> {
         let reader = &reader(broker, &self.topic);
         let partitions = self.partitions.into_iter();

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
@@ -23,7 +23,7 @@ use crate::service::broker::BrokerClient;
 ///
 /// Clients with old versions of librdkafka do not compress unless `Produce` and `SaslHandshake` begin at version 0. The earliest
 /// versions of `Produce` are therefore announced, but not served.
-const SERVED: [(ApiKey, i16, i16); 28] = [
+const SERVED: [(ApiKey, i16, i16); 33] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 17),
     (ApiKey::ListOffsets, 1, 10),
@@ -43,7 +43,12 @@ const SERVED: [(ApiKey, i16, i16); 28] = [
     (ApiKey::DeleteTopics, 1, 6),
     (ApiKey::DeleteRecords, 0, 2),
     (ApiKey::InitProducerId, 0, 5),
+    (ApiKey::DescribeAcls, 1, 3),
+    (ApiKey::CreateAcls, 1, 3),
+    (ApiKey::DeleteAcls, 1, 3),
     (ApiKey::DescribeConfigs, 1, 4),
+    (ApiKey::AlterConfigs, 0, 2),
+    (ApiKey::DescribeLogDirs, 1, 4),
     (ApiKey::SaslAuthenticate, 0, 2),
     (ApiKey::CreatePartitions, 0, 3),
     (ApiKey::DeleteGroups, 0, 2),
@@ -53,6 +58,9 @@ const SERVED: [(ApiKey, i16, i16); 28] = [
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
     (ApiKey::ConsumerGroupDescribe, 0, 1),
 ];
+
+/// Bytes of a header at most, with the name of the client.
+const HEADER_BYTES_MAX: usize = 4096;
 
 /// A request with its header.
 #[derive(Debug)]
@@ -120,8 +128,11 @@ impl KafkaRequest {
         let served = SERVED.iter().find(|(served, ..)| *served as i16 == key);
         match served {
             Some((key, min, max)) if (*min..=*max).contains(&version) => {
+                let mut start = frame.slice(..frame.len().min(HEADER_BYTES_MAX));
+                let before = start.len();
                 let header =
-                    RequestHeaderData::read(&mut frame, request_header_version(*key as i16, version))?;
+                    RequestHeaderData::read(&mut start, request_header_version(*key as i16, version))?;
+                frame.advance(before - start.len());
                 let client_id = header.client_id.unwrap_or_default().to_string();
                 let (key, body) = (*key, frame);
                 Ok(ParsedRequest::Request(Self { key, version, correlation, client_id, body, began }))

@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
-use hcube_api::topics::{CreateTopic, Partitions, PatchRetention, PatchTopic, RetentionPolicy};
+use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
+use hcube_core::access::Verb;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
-    CreatableTopic, CreatableTopicResult, CreatePartitionsRequestData, CreatePartitionsResponseData,
-    CreatePartitionsTopicResult, CreateTopicsRequestData, CreateTopicsResponseData, DeletableTopicResult,
-    DeleteTopicsRequestData, DeleteTopicsResponseData,
+    CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequestData,
+    CreatePartitionsResponseData, CreatePartitionsTopicResult, CreateTopicsRequestData,
+    CreateTopicsResponseData, DeletableTopicResult, DeleteTopicsRequestData, DeleteTopicsResponseData,
 };
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
+use super::error;
 use super::names::{TopicKey, parse_name, uuid};
 use super::request::KafkaContext;
-use super::{error, settings};
-use crate::service::error::unknown_topic;
+use super::topic_settings::TopicSettings;
+use crate::service::caller::TopicAccess;
 
 /// Creates a topic on its first use, as Kafka does.
 pub(super) async fn create_on_first_use(context: &KafkaContext, name: &Name) -> Result<Arc<Topic>, Problem> {
@@ -58,9 +60,14 @@ async fn create_topic(
     validate_only: bool,
 ) -> Result<CreatableTopicResult, Problem> {
     let name = parse_name(&topic.name)?;
-    let mut retention = PatchRetention::default();
+    if topic.replication_factor == 0 || topic.replication_factor < -1 {
+        return Err(
+            Problem::invalid("the replication factor must be positive, or -1").with("setting", "replicas")
+        );
+    }
+    let mut settings = TopicSettings::default();
     for config in &topic.configs {
-        settings::set(&mut retention, config.name.as_str(), config.value.as_ref().map(KafkaString::as_str))?;
+        settings.set(config.name.as_str(), config.value.as_ref().map(KafkaString::as_str))?;
     }
     // An assignment names brokers for each partition. Only their number counts, because hcube places replicas itself.
     let count = if topic.assignments.is_empty() {
@@ -70,19 +77,26 @@ async fn create_topic(
     };
     let partitions = partitions(context, count)?;
     let meta = context.broker.handle.meta();
+    context.broker.caller.check(&meta.access, TopicAccess::Use(Verb::Create), meta.target_topic(&name))?;
     let existing = meta.topic(&name).map(|topic| topic.id);
     let exists = || Problem::new(Code::TopicExists, format!("topic {name} exists"));
     if existing.is_some() {
         return Err(exists());
     }
+    let configs = settings.describe().map(|setting| {
+        CreatableTopicConfigs::default()
+            .with_name(KafkaString::from_static(setting.name))
+            .with_config_source(setting.source())
+            .with_value(Some(setting.value.into()))
+    });
     let mut result = CreatableTopicResult::default()
         .with_num_partitions(partitions.get().into())
         .with_replication_factor(meta.replication.into())
-        .with_configs(Some(Vec::new()));
+        .with_configs(Some(configs.collect()));
     if !validate_only {
-        let retention = retention.apply(RetentionPolicy::default());
-        let settings = CreateTopic { partitions, retention, owner: String::new() };
-        let created = context.broker.create_topic(&name, settings).await?;
+        let (retention, annotations) = settings.stored();
+        let settings = CreateTopic { partitions, retention: retention.into(), owner: String::new() };
+        let created = context.broker.create_annotated_topic(&name, settings, annotations).await?;
         if !created.is_new {
             return Err(exists());
         }
@@ -148,9 +162,9 @@ async fn add_partitions(
     validate_only: bool,
 ) -> Result<(), Problem> {
     let name = parse_name(name)?;
-    let current = context.broker.handle.meta().topic(&name).map(|topic| i32::from(topic.partitions));
-    if current.ok_or_else(|| unknown_topic(&name))? >= count {
-        let detail = format!("topic {name} has {} partitions already", current.unwrap_or_default());
+    let current = context.broker.fetch_topic(&name, TopicAccess::Use(Verb::Create)).await?.partitions;
+    if i32::from(current) >= count {
+        let detail = format!("topic {name} has {current} partitions already");
         return Err(Problem::invalid(detail).with("setting", "partitions"));
     }
     let patch = PatchTopic { partitions: Some(partitions(context, count)?), ..PatchTopic::default() };

@@ -151,6 +151,7 @@ pub(crate) fn operation_label(operation: Operation) -> &'static str {
         Operation::AlterCluster => "alter-cluster",
         Operation::UnsafeRecover => "unsafe-recover",
         Operation::SetReadReplicas => "set-read-replicas",
+        Operation::ExchangeToken => "exchange-token",
         Operation::CheckAccess => "check-access",
         Operation::ListAccess => "list-access",
         Operation::SetAccessPolicy => "set-access-policy",

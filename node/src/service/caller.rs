@@ -356,6 +356,29 @@ impl Caller {
         })
     }
 
+    /// The name under which the pods of a namespace have registered a name. Autoscalers need it, and only an administrator can
+    /// create their tokens.
+    ///
+    /// # Errors
+    /// `invalid-name`; `forbidden` for other clients than those with a static token.
+    #[cfg(feature = "kafka")]
+    pub fn watched_name(&self, namespace: &str, name: &Name) -> Result<Name, Problem> {
+        let is_namespace = namespace.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        let may_watch = match &self.sender {
+            Sender::Client(client) => matches!(client.identity, Identity::Token { .. }),
+            _ => true,
+        };
+        if !may_watch || !is_namespace {
+            let detail = "only tokens of `hcube token create` may read the offsets of NAMESPACE/GROUP";
+            return Err(Problem::new(Code::Forbidden, detail));
+        }
+        if *namespace == *self.home {
+            return Ok(name.clone());
+        }
+        let scoped = format!("{namespace}{SCOPE_SEPARATOR}{name}").parse();
+        scoped.map_err(|error| Problem::new(Code::InvalidName, format!("{error}")))
+    }
+
     /// The name that this sender gave a registration. `None` if the registration is private to other clients.
     pub fn own_registration(&self, rules: &Access, registered: &Name) -> Option<Name> {
         let example = self.registered_name(rules, &"x".parse().ok()?).ok()?;

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
+use hcube_broker::request::TopicInfo;
 use hcube_broker::{Answer, Request};
 use hcube_core::access::{TargetTopic, Verb};
+use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::Topic;
+use hcube_core::meta::{Annotations, Topic};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use super::broker::{BrokerClient, BrokerReply};
@@ -99,6 +101,19 @@ impl BrokerClient {
     /// # Errors
     /// `topic-exists`, `forbidden`, `limit-reached`, or those of the request to the metadata leader.
     pub async fn create_topic(&self, name: &Name, settings: CreateTopic) -> Result<ChangedTopic, Problem> {
+        self.create_annotated_topic(name, settings, Annotations::new()).await
+    }
+
+    /// Like [`Self::create_topic`]. Only a new topic gets the annotations.
+    ///
+    /// # Errors
+    /// Those of [`Self::create_topic`]; `invalid-argument` if the feature level has no annotations.
+    pub async fn create_annotated_topic(
+        &self,
+        name: &Name,
+        settings: CreateTopic,
+        annotations: Annotations,
+    ) -> Result<ChangedTopic, Problem> {
         self.check_changeable(name)?;
         let CreateTopic { partitions, retention, owner } = settings;
         let meta = self.handle.meta();
@@ -106,16 +121,85 @@ impl BrokerClient {
         let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
         let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(owner)? };
         let id = TopicId(rand::random());
-        let request = Request::CreateTopic {
-            name: name.clone(),
+        let topic = TopicInfo {
             id,
+            name: name.clone(),
             partitions: partitions.get(),
             retention: retention.into(),
+            version: 0,
             owner,
+            groups: Vec::new(),
+        };
+        let changed = self.put_topic(topic, true, annotations).await?;
+        Ok(ChangedTopic { is_new: changed.topic.id == id, ..changed })
+    }
+
+    /// Fetches a topic like [`Self::fetch_topic`], together with its annotations.
+    ///
+    /// # Errors
+    /// Those of [`Self::fetch_topic`]; `not-ready` if this peer is behind.
+    #[cfg(feature = "kafka")]
+    pub async fn annotated_topic(
+        &self,
+        name: &Name,
+        access: TopicAccess,
+    ) -> Result<(Arc<Topic>, Annotations), Problem> {
+        let topic = self.fetch_topic(name, access).await?;
+        self.wait_applied(|meta| meta.topics_version() >= topic.version).await;
+        let meta = self.handle.meta();
+        if meta.topics_version() < topic.version {
+            return Err(super::error::not_ready("this peer does not have the settings of the topic yet"));
+        }
+        let annotations = meta.annotations(topic.id).clone();
+        Ok((topic, annotations))
+    }
+
+    /// Replaces the retention and the annotations of a topic.
+    ///
+    /// # Errors
+    /// `forbidden`, `unknown-topic`, `limit-reached`; `invalid-argument` if the feature level has no annotations.
+    #[cfg(feature = "kafka")]
+    pub async fn annotate_topic(
+        &self,
+        name: &Name,
+        retention: hcube_core::topic::Retention,
+        annotations: Annotations,
+    ) -> Result<ChangedTopic, Problem> {
+        self.check_changeable(name)?;
+        let topic = self.topic(name, TopicAccess::Use(Verb::Create)).await?;
+        let topic = TopicInfo { retention, groups: Vec::new(), ..TopicInfo::from(&topic) };
+        self.put_topic(topic, false, annotations).await
+    }
+
+    /// Creates or changes a topic, with a request that all peers of the feature level know.
+    async fn put_topic(
+        &self,
+        topic: TopicInfo,
+        is_new: bool,
+        annotations: Annotations,
+    ) -> Result<ChangedTopic, Problem> {
+        let meta = self.handle.meta();
+        let request = match annotations.keys().chain(meta.annotations(topic.id).keys()).next() {
+            Some(setting) if meta.feature_level < feature::ANNOTATIONS => {
+                let detail = format!(
+                    "{setting} needs feature level {}; finish the upgrade first",
+                    feature::ANNOTATIONS
+                );
+                return Err(Problem::invalid(detail).with("setting", setting.as_str()));
+            }
+            Some(_) => Request::PutTopic { topic: Box::new(topic), is_new, annotations },
+            None => {
+                let TopicInfo { name, id, partitions, retention, owner, .. } = topic;
+                if is_new {
+                    Request::CreateTopic { name, id, partitions, retention, owner }
+                } else {
+                    Request::AlterTopic { name, id, retention, partitions }
+                }
+            }
         };
         let changed = changed_topic(self.request(request).await?)?;
         self.wait_applied(|meta| meta.topics_version() >= changed.topic.version).await;
-        Ok(ChangedTopic { is_new: changed.topic.id == id, ..changed })
+        Ok(changed)
     }
 
     /// Changes the settings of a topic.

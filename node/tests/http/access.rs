@@ -16,7 +16,7 @@ use crate::tokens::{AUDIENCE, FakeApiServer};
 
 /// What a client needs for an endpoint. Requests are about the topic `shop.orders`, which namespace `shop` owns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Required {
+pub enum Required {
     Nothing,
     /// Any identity that is not blocked.
     Identity,
@@ -41,6 +41,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListKafkaGroups
+        | Op::ExchangeToken
         | Op::CheckAccess => Required::Identity,
         Op::DescribeTopic | Op::FindRoute => Required::AnyRight,
         Op::Publish => Required::Publish,
@@ -81,12 +82,12 @@ fn required(endpoint: &Endpoint) -> Required {
 }
 
 /// A client, and the rights that it has.
-struct TestClient {
-    name: &'static str,
-    token: Option<String>,
+pub struct TestClient {
+    pub name: &'static str,
+    pub token: Option<String>,
     /// The code of requests that need an identity, if the client has no valid one.
-    refused: Option<&'static str>,
-    rights: &'static [Required],
+    pub refused: Option<&'static str>,
+    pub rights: &'static [Required],
 }
 
 /// All rights on the topic.
@@ -100,7 +101,7 @@ const EVERYTHING: &[Required] = &[
     Required::Administration,
 ];
 
-fn clients(server: &FakeApiServer) -> Vec<TestClient> {
+pub fn clients(server: &FakeApiServer) -> Vec<TestClient> {
     let token = |account| Some(server.token(account, AUDIENCE, 3600));
     let client = |name, token, refused, rights| TestClient { name, token, refused, rights };
     vec![
@@ -124,7 +125,7 @@ fn clients(server: &FakeApiServer) -> Vec<TestClient> {
     ]
 }
 
-fn static_token() -> String {
+pub fn static_token() -> String {
     format!("hcube_{}", "5".repeat(64))
 }
 
@@ -143,13 +144,24 @@ pub async fn start(server: &FakeApiServer) -> TestHypercube {
         "namespaces": ["shop", "billing", "audit"],
         "grants": {"shop/readers": grant, "billing/all": foreign},
     });
-    let rights = json!({"verbs": ["publish"], "topics": ["shop.orders"], "expires_at_ms": null});
-    let hash: String = Sha256::digest(static_token()).iter().map(|byte| format!("{byte:02x}")).collect();
     change(&cube, Method::PUT, "/v1/access", policy).await;
-    change(&cube, Method::PUT, "/v1/access/tokens/ci", json!({"sha256": hash, "rights": rights})).await;
+    put_token(&cube, "ci", &static_token(), "publish").await;
     change(&cube, Method::POST, "/v1/access/block", json!({"identity": "shop/mallory"})).await;
     create_topic(&cube, server).await;
     cube
+}
+
+/// Creates a static token with one right on the topic.
+pub async fn put_token(cube: &TestHypercube, name: &str, token: &str, verb: &str) {
+    let rights = json!({"verbs": [verb], "topics": ["shop.orders"], "expires_at_ms": null});
+    let hash: String = Sha256::digest(token).iter().map(|byte| format!("{byte:02x}")).collect();
+    change(
+        cube,
+        Method::PUT,
+        &format!("/v1/access/tokens/{name}"),
+        json!({"sha256": hash, "rights": rights}),
+    )
+    .await;
 }
 
 /// Changes the access rules, and waits until all peers apply them.
@@ -166,7 +178,7 @@ pub async fn change(cube: &TestHypercube, method: Method, path: &str, body: Valu
     }
 }
 
-async fn create_topic(cube: &TestHypercube, server: &FakeApiServer) {
+pub async fn create_topic(cube: &TestHypercube, server: &FakeApiServer) {
     let owner = server.token("shop/checkout", AUDIENCE, 3600);
     let created = send(cube.put(0, "/v1/topics/shop.orders").bearer_auth(owner)).await;
     assert!([200, 201].contains(&created.status), "{}", created.text());
@@ -215,6 +227,7 @@ fn request(
     };
     let request = match endpoint.operation {
         Operation::PublishStream => request.header("connection", "upgrade").header("upgrade", PROTOCOL),
+        Operation::ExchangeToken => return request.body(format!("assertion={}", token.map_or("", |it| it))),
         _ => request.body(body),
     };
     authenticated(request, token)

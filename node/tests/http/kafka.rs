@@ -28,7 +28,7 @@ trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
-struct KafkaClient(Box<dyn Socket>);
+pub struct KafkaClient(Box<dyn Socket>);
 
 /// Commits an offset of a group, at a peer without TLS that may have to create the group's coordinator.
 pub async fn commit(hypercube: &TestHypercube, topic: &str, group: &str, offset: i64) {
@@ -47,6 +47,16 @@ pub async fn commit(hypercube: &TestHypercube, topic: &str, group: &str, offset:
 
 impl KafkaClient {
     async fn connect(hypercube: &TestHypercube, address: SocketAddr, host: &str) -> Self {
+        Self::with_token(hypercube, address, host, TOKEN).await.unwrap()
+    }
+
+    /// `None` if the token is refused.
+    pub async fn with_token(
+        hypercube: &TestHypercube,
+        address: SocketAddr,
+        host: &str,
+        token: &str,
+    ) -> Option<Self> {
         let ca = std::fs::read(hypercube.dir.path().join("ca.crt")).unwrap();
         let mut tls = hcube_tls::client_config(Some(&ca)).unwrap();
         tls.alpn_protocols.clear();
@@ -58,16 +68,15 @@ impl KafkaClient {
         let write = |out: &mut BytesMut| plain.write(out, 1).unwrap();
         let mut chosen = client.request(ApiKey::SaslHandshake, 1, write).await;
         assert_eq!(SaslHandshakeResponseData::read(&mut chosen, 1).unwrap().error_code, 0);
-        let message = [b"\0user\0", TOKEN.as_bytes()].concat();
+        let message = [b"\0user\0", token.as_bytes()].concat();
         let token = SaslAuthenticateRequestData::default().with_auth_bytes(message.into());
         let mut accepted =
             client.request(ApiKey::SaslAuthenticate, 2, |out| token.write(out, 2).unwrap()).await;
-        assert_eq!(SaslAuthenticateResponseData::read(&mut accepted, 2).unwrap().error_code, 0);
-        client
+        (SaslAuthenticateResponseData::read(&mut accepted, 2).unwrap().error_code == 0).then_some(client)
     }
 
     /// Sends a request and returns the body of the response.
-    async fn request(&mut self, key: ApiKey, version: i16, write: impl FnOnce(&mut BytesMut)) -> Bytes {
+    pub async fn request(&mut self, key: ApiKey, version: i16, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         self.send(key, version, write).await;
         self.receive(key, version).await
     }
@@ -104,13 +113,13 @@ impl KafkaClient {
         metadata.brokers.into_iter().map(|broker| (broker.host.to_string(), broker.port)).collect()
     }
 
-    async fn has_coordinator(&mut self, group: &str) -> bool {
+    pub async fn has_coordinator(&mut self, group: &str) -> bool {
         let find = FindCoordinatorRequestData::default().with_key(group.to_owned().into());
         let mut found = self.request(ApiKey::FindCoordinator, 2, |out| find.write(out, 2).unwrap()).await;
         FindCoordinatorResponseData::read(&mut found, 2).unwrap().error_code == 0
     }
 
-    async fn commit(&mut self, topic: &str, group: &str, offset: i64) -> i16 {
+    pub async fn commit(&mut self, topic: &str, group: &str, offset: i64) -> i16 {
         self.send_commit(topic, group, offset).await;
         self.committed().await
     }

@@ -75,6 +75,8 @@ pub enum Operation {
     PlanCluster,
     /// `GET /v1/access` on the client port
     CheckAccess,
+    /// `POST /v1/oauth/token`
+    ExchangeToken,
     /// `GET /healthz`
     Health,
     /// `GET /readyz`

@@ -15,6 +15,7 @@ use crate::access::AccessDecision;
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
 use crate::json::NameSchema;
+use crate::oauth::{FORM, OauthRequest, OauthToken};
 use crate::publishers::{Publisher, RegisterPublisher};
 use crate::topics::{CreateTopic, PatchTopic, PurgeTopic, TopicDescription, TopicList};
 use crate::{media, paths};
@@ -297,22 +298,40 @@ fn cluster() -> Vec<Endpoint> {
 fn access() -> Vec<Endpoint> {
     let query = |name, doc| parameter(ParameterLocation::Query, name, of::<String>(), doc);
     let required = |parameter| Parameter { required: true, ..parameter };
-    vec![Endpoint {
-        parameters: vec![
-            required(query("verb", "publish, subscribe, create or delete.")),
-            required(query("topic", "Name of the topic, which need not exist.")),
-            query(
-                "identity",
-                "The identity to check. Defaults to the sender of the request. Only administrators may ask for others.",
-            ),
-        ],
-        responses: vec![SuccessResponse {
-            headers: Vec::new(),
-            ..json_response(200, "Whether it is allowed, and by which rule.", of::<AccessDecision>())
-        }],
-        problems: vec![Code::InvalidName, Code::InvalidArgument, Code::NotReady],
-        ..row(Operation::CheckAccess, Method::GET, paths::ACCESS, "Check a right")
-    }]
+    vec![
+        Endpoint {
+            parameters: vec![
+                required(query("verb", "publish, subscribe, create or delete.")),
+                required(query("topic", "Name of the topic, which need not exist.")),
+                query(
+                    "identity",
+                    "The identity to check. Defaults to the sender of the request. Only administrators may ask for others.",
+                ),
+            ],
+            responses: vec![SuccessResponse {
+                headers: Vec::new(),
+                ..json_response(200, "Whether it is allowed, and by which rule.", of::<AccessDecision>())
+            }],
+            problems: vec![Code::InvalidName, Code::InvalidArgument, Code::NotReady],
+            ..row(Operation::CheckAccess, Method::GET, paths::ACCESS, "Check a right")
+        },
+        Endpoint {
+            description: "For Kafka clients that read their token from a file only as an assertion (RFC 7523). The assertion takes the \
+                      place of the header `Authorization`.",
+            request: Some(RequestContent { content: vec![(FORM, of::<OauthRequest>())], optional: false }),
+            responses: vec![SuccessResponse {
+                headers: Vec::new(),
+                ..json_response(200, "The token is valid.", of::<OauthToken>())
+            }],
+            problems: vec![Code::InvalidArgument, Code::NotReady],
+            ..row(
+                Operation::ExchangeToken,
+                Method::POST,
+                paths::OAUTH_TOKEN,
+                "Exchange an assertion for a token",
+            )
+        },
+    ]
 }
 
 fn monitoring() -> Vec<Endpoint> {

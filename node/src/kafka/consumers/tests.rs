@@ -76,6 +76,15 @@ impl Group {
         }
     }
 
+    fn change_coordinator(&mut self) {
+        let stored = |id: &String| {
+            let json = serde_json::to_vec(&self.consumers.stored_member(id)).unwrap();
+            (id.clone(), serde_json::from_slice(&json).unwrap())
+        };
+        let members = self.consumers.members.keys().map(stored).collect();
+        self.consumers = Consumers::restore(self.now, self.consumers.epoch, members);
+    }
+
     fn check(&self) {
         let mut seen = BTreeSet::new();
         for client in &self.clients {
@@ -127,20 +136,17 @@ fn a_commit_needs_the_epoch_in_which_the_consumer_got_the_partition() {
 }
 
 #[test]
-fn consumers_of_another_coordinator_join_before_the_first_assignment() {
-    let mut group = Group::new(2, 2);
-    // From the log.
-    group.consumers.epoch = 7;
-    let check = |group: &mut Group| group.consumers.check(group.now, "1", 7, [(TOPIC, 1)].into_iter());
-    group.beat(0, true).unwrap();
-    assert_eq!(check(&mut group), Ok(()), "it does not know yet that the coordinator has changed");
-    group.now += INTERVAL;
-    group.beat(0, true).unwrap();
-    assert_eq!(group.clients[0].owned, PartitionSet::new());
-    group.beat(1, true).unwrap();
+fn consumers_keep_their_partitions_under_another_coordinator() {
+    let mut group = Group::new(3, 7);
+    (0..3).for_each(|number| group.beat(number, true).unwrap());
     group.settle();
-    assert_eq!([0, 1].map(|number: usize| group.clients[number].owned.len()), [1, 1]);
-    assert_eq!(check(&mut group), Err(ErrorCode::StaleMemberEpoch));
+    let before = group.clients.clone();
+    group.change_coordinator();
+    for (number, before) in before.iter().enumerate() {
+        group.beat(number, true).unwrap();
+        assert_eq!(group.clients[number].owned, before.owned);
+    }
+    assert_eq!(group.consumers.phase(), ConsumersPhase::Stable);
 }
 
 #[test]
@@ -178,6 +184,7 @@ enum Event {
     Leave(usize),
     Wait(u64),
     MorePartitions,
+    NewCoordinator,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -188,6 +195,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => (0..5usize).prop_map(Event::Leave),
         2 => (1..20u64).prop_map(Event::Wait),
         1 => Just(Event::MorePartitions),
+        1 => Just(Event::NewCoordinator),
     ]
 }
 
@@ -220,6 +228,7 @@ proptest! {
                     }
                 }
                 Event::MorePartitions => group.partitions += 1,
+                Event::NewCoordinator => group.change_coordinator(),
             }
             group.check();
         }

@@ -1,0 +1,76 @@
+//! The sizes of partitions, which Kafka's tools request as the content of a broker's directories.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt as _, stream};
+use hcube_broker::{Answer, Request};
+use hcube_core::meta::{Placement, Topic};
+use hcube_core::topic::slot_of;
+use kacrab_protocol::KafkaString;
+use kacrab_protocol::generated::{
+    DescribeLogDirsPartition, DescribeLogDirsRequestData, DescribeLogDirsResponseData, DescribeLogDirsResult,
+    DescribeLogDirsTopic,
+};
+
+use super::request::KafkaContext;
+use crate::service::broker::topic_ref;
+use crate::service::caller::TopicAccess;
+use crate::service::reader::partitions::CONCURRENCY;
+
+/// Lists the partitions with a replica on this peer. Those without a leader are left out.
+pub(super) async fn describe(
+    context: KafkaContext,
+    request: DescribeLogDirsRequestData,
+) -> DescribeLogDirsResponseData {
+    let wanted: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
+        topics
+            .into_iter()
+            .map(|topic| (topic.topic.to_string(), topic.partitions.into_iter().collect()))
+            .collect()
+    });
+    let meta = context.broker.handle.meta();
+    let node = context.broker.handle.node();
+    // The only broker behind a gateway has all partitions.
+    let is_here = |placement: &Placement| {
+        context.gateway.is_some() || placement.replicas().any(|replica| replica.node == node)
+    };
+    let mut topics = Vec::new();
+    for topic in meta.topics().cloned().collect::<Vec<_>>() {
+        if context
+            .broker
+            .caller
+            .check(&meta.access, TopicAccess::Describe, meta.target_topic(&topic.name))
+            .is_err()
+        {
+            continue;
+        }
+        let mut sizes = Vec::new();
+        for partition in 0..topic.partitions {
+            let is_wanted = wanted.as_ref().is_none_or(|wanted| {
+                wanted.get(topic.name.as_str()).is_some_and(|it| it.contains(&partition.into()))
+            });
+            if is_wanted
+                && meta.placement_of(slot_of(&topic.name, partition, meta.slots).into()).is_some_and(is_here)
+            {
+                sizes.push(size(&context, &topic, partition));
+            }
+        }
+        let sizes: Vec<_> = stream::iter(sizes).buffered(CONCURRENCY).collect().await;
+        if !sizes.is_empty() {
+            let named = DescribeLogDirsTopic::default().with_name(topic.name.to_string().into());
+            topics.push(named.with_partitions(sizes.into_iter().flatten().collect()));
+        }
+    }
+    let directory = DescribeLogDirsResult::default().with_log_dir(KafkaString::from_static("/hcube"));
+    DescribeLogDirsResponseData::default().with_results(vec![directory.with_topics(topics)])
+}
+
+async fn size(context: &KafkaContext, topic: &Topic, partition: u16) -> Option<DescribeLogDirsPartition> {
+    let reply = context.broker.request(Request::Describe { topic: topic_ref(topic), partition }).await;
+    let Answer::Partition { bytes, .. } = reply.ok()?.answer else { return None };
+    Some(
+        DescribeLogDirsPartition::default()
+            .with_partition_index(partition.into())
+            .with_partition_size(bytes.cast_signed()),
+    )
+}
