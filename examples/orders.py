@@ -17,10 +17,10 @@ from urllib.request import Request, urlopen
 HCUBE = "http://127.0.0.1:8000"
 
 
-def send(method, path, headers={}, body=None):
+def send(method, path, headers=None, body=None):
     """Repeats a request until it succeeds, and returns the response."""
     data = None if body is None else json.dumps(body).encode()
-    headers = {"Content-Type": "application/json", **headers}
+    headers = {"Content-Type": "application/json", **(headers or {})}
     while True:
         try:
             with urlopen(Request(HCUBE + path, data, headers, method=method)) as response:
@@ -64,7 +64,7 @@ def worker():
             try:
                 bill(json.loads(message["value"]))
                 outcome = {"done": [message["lease"]]}
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 (each failure is retried)
                 print("trying again later:", error)
                 outcome = {"retry": [message["lease"]]}
 

@@ -34,6 +34,11 @@ install_command() {
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${@:2}"
 }
 
+# install_header HEADER PACKAGE: installs a Debian package if a C header is missing.
+install_header() {
+    [[ -e /usr/include/$1 ]] || install_command "$@"
+}
+
 # extract_command COMMAND PACKAGE DIRECTORY: puts one program of a Debian package into a directory, if it is not on the path. The
 # package is not installed, so that it starts no service.
 extract_command() {

@@ -24,8 +24,8 @@ jobs:
       matrix:
         include:
           - {name: quick, arguments: --quick}
-          - {name: simulation, arguments: --stage deny --stage simulation --stage failpoints}
-          - {name: processes, arguments: --stage processes --stage verify --stage packages --stage demo}
+          - {name: simulation, arguments: --stage deny --stage scripts --stage simulation --stage failpoints}
+          - {name: processes, arguments: --stage console --stage processes --stage verify --stage packages --stage demo}
           - {name: kubernetes, arguments: --stage kubernetes}
     steps:
       - uses: actions/checkout@v5
@@ -57,11 +57,9 @@ jobs:
           name: book
           path: book
 
-  scripts:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
-      - run: >-
-          shellcheck -x -S warning deploy/install.sh deploy/images/{build,load,push} deploy/packages/build deploy/packages/debian/*
-          tests/packages tests/src/servers/boot
+      - run: cargo check --locked --package hcube-cli

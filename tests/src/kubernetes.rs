@@ -47,6 +47,16 @@ pub fn spec(replicas: u16) -> Value {
     })
 }
 
+/// Builds and loads an image with `tests/kind/test-image`, and returns its name.
+#[track_caller]
+#[must_use]
+pub fn load_test_image(tag: &str) -> String {
+    let mut build = std::process::Command::new(operator::repository("tests/kind/test-image"));
+    build.arg(tag);
+    let _ = crate::program::RunningCommand::start(build).finish(crate::seconds(1800)).ok();
+    format!("hcube-test:{tag}")
+}
+
 /// A Hypercube resource.
 #[must_use]
 pub fn resource(name: &str, spec: &Value) -> Value {

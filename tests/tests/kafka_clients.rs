@@ -123,6 +123,39 @@ fn a_group_continues_where_it_was_when_its_coordinator_is_killed() {
 }
 
 #[test]
+fn a_group_needs_no_rebalance_when_its_coordinator_is_killed() {
+    let cluster = LocalCluster::up(3);
+    cluster.create_topic("t", 1);
+    let options = [
+        "-E",
+        "-X",
+        "auto.offset.reset=earliest",
+        "-X",
+        "auto.commit.interval.ms=100",
+        "-X",
+        "heartbeat.interval.ms=100",
+    ];
+    let consumer = RunningCommand::start(kcat(&cluster, 0, &[&options[..], &["-G", "g", "t"]].concat()));
+    let mut published = 0;
+    let mut pass_message = |vertex| {
+        publish(kcat(&cluster, vertex, &["-t", "t", "-X", "enable.idempotence=true"]), "message\n");
+        published += 1;
+        eventually("a commit", seconds(60), || {
+            let group = cluster.get(vertex, "/v1/topics/t/kafka-groups/g");
+            (group.status == 200 && group.json()["partitions"][0]["position"] == published).then_some(())
+        });
+    };
+    pass_message(0);
+    for vertex in 0..3 {
+        cluster.kill(vertex);
+        pass_message((vertex + 1) % 3);
+        cluster.start(vertex);
+    }
+    let output = consumer.kill();
+    assert_eq!(output.stderr.matches("rebalanced").count(), 1, "{output}");
+}
+
+#[test]
 fn people_see_reset_and_delete_the_groups_of_kafka_clients() {
     let cluster = LocalCluster::up(3);
     cluster.create_topic("t", 2);
@@ -213,12 +246,13 @@ def alter(name, value, operation):
         print(error.args[0].name())
     settings = admin.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, "t")])
     settings = list(settings.values())[0].result(30)
-    print(settings["retention.ms"].value, settings["retention.bytes"].value)
+    print(settings["retention.ms"].value, settings["retention.bytes"].value, settings["cleanup.policy"].value)
 
 alter("retention.ms", "3600000", AlterConfigOpType.SET)
 alter("retention.bytes", "1000000", AlterConfigOpType.SET)
 alter("retention.ms", "soon", AlterConfigOpType.SET)
 alter("retention.ms", None, AlterConfigOpType.DELETE)
+alter("cleanup.policy", "compact", AlterConfigOpType.APPEND)
 "#;
 
 #[test]
@@ -231,8 +265,15 @@ fn a_kafka_client_changes_the_retention() {
     let address = cluster.endpoint(1).split_once("://").unwrap().1.to_owned();
     python.args(["-c", ALTER_RETENTION, &address]).env("PYTHONPATH", dir.path().join("python"));
     let output = run(python).ok();
-    let expected =
-        ["3600000 -1", "3600000 1000000", "INVALID_CONFIG", "3600000 1000000", "-1 1000000"].join("\n");
+    let expected = [
+        "3600000 -1 delete",
+        "3600000 1000000 delete",
+        "INVALID_CONFIG",
+        "3600000 1000000 delete",
+        "-1 1000000 delete",
+        "-1 1000000 delete,compact",
+    ]
+    .join("\n");
     assert_eq!(output.trim(), expected);
     let retention = &cluster.get(2, "/v1/topics/t").expect(200).json()["retention"];
     assert_eq!(retention["bytes"], 1_000_000, "{retention}");
@@ -361,14 +402,15 @@ fn install_python_client(dir: &Path) {
 }
 
 /// Prepares the examples in a directory, and returns the command for each.
-fn compile_examples(dir: &Path, port: u16) -> [Vec<&'static str>; 4] {
-    for name in ["kafka.py", "kafka.go", "kafka.mjs", "Kafka.java"] {
+fn compile_examples(dir: &Path, port: u16) -> [Vec<&'static str>; 5] {
+    for name in ["kafka.py", "kafka.go", "kafka.mjs", "Kafka.java", "kafka.c"] {
         let source = std::fs::read_to_string(readme::root().join("examples/kafka").join(name)).expect(name);
         assert!(source.contains(":8000\""), "{name}");
         std::fs::write(dir.join(name), source.replace(":8000\"", &format!(":{port}\""))).expect(name);
     }
     install_python_client(dir);
     let steps = [
+        "cc -Wall -Werror kafka.c -lrdkafka",
         "go mod init greetings",
         "go get github.com/twmb/franz-go@v1.22.4",
         "go mod tidy",
@@ -383,6 +425,7 @@ fn compile_examples(dir: &Path, port: u16) -> [Vec<&'static str>; 4] {
     [
         vec!["python3", "kafka.py"],
         vec!["./greetings"],
+        vec!["./a.out"],
         vec!["node", "kafka.mjs"],
         vec!["java", "-cp", "lib/*", "Kafka.java"],
     ]

@@ -75,6 +75,14 @@ impl<'n> Hypercube<'n> {
         hypercube
     }
 
+    /// The node of the cluster on which a peer runs.
+    #[track_caller]
+    #[must_use]
+    pub fn machine(&self, vertex: u16) -> String {
+        let pod = self.namespace.get("pod", &self.pod(vertex)).expect("the peer has a pod");
+        pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()
+    }
+
     /// A local port that leads to another port of a peer: 8100 for peer links, 8200 for administration.
     #[track_caller]
     #[must_use]

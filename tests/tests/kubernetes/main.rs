@@ -8,6 +8,7 @@ mod deletion;
 mod helm;
 mod invalid_resources;
 mod kafka;
+mod kafka_groups;
 mod kubectl_wait;
 mod lost_pods;
 mod multiple_hypercubes;

@@ -37,6 +37,7 @@ fn hypercubes_are_isolated_from_each_other() {
 }
 
 #[test]
+#[ignore = "a measurement, for which ten hypercubes take the machine"]
 fn the_operator_manages_ten_hypercubes() {
     let namespace = Namespace::exclusive("hct-ten");
     let names: Vec<String> = (0..10).map(|number| format!("small-{number}")).collect();

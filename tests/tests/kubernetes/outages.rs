@@ -71,22 +71,15 @@ fn draining_a_node_evicts_one_peer_at_a_time() {
 fn clients_are_served_during_an_api_server_outage() {
     let namespace = Namespace::exclusive("hct-api");
     let demo = Hypercube::apply(&namespace, "demo", &spec(3), 3);
-    let machines =
-        kubectl(&["get", "nodes", "-l", "node-role.kubernetes.io/control-plane", "-o", "name"]).ok();
-    let machine = machines.trim().trim_start_matches("node/").to_owned();
-    // Other parts of the control plane keep running, because pods need its DNS server.
-    let signal = |name: &str| run_on(&machine, &format!("pkill -{name} -x kube-apiserver"));
     demo.under_load(3, |progress| {
         let verify = demo.client_pod("verify", &[&["verify", "--duration", "30s"]]);
         namespace.apply(&[verify]);
         let is_running = |pod: &serde_json::Value| pod["status"]["phase"] == "Running";
         let _ = namespace.wait_until("pod", "verify", "is running", seconds(60), is_running);
-        let peer = demo.pods().into_iter().find(|pod| pod["metadata"]["name"] == "demo-0");
-        let peer = peer.expect("the first peer has a pod");
-        signal("STOP");
-        let revert = RevertOnDrop(|| signal("CONT"));
+        let machine = demo.machine(0);
+        let revert = pause_api_server();
         let began = Instant::now();
-        restart_peer(&demo, peer["spec"]["nodeName"].as_str().unwrap_or_default());
+        restart_peer(&demo, 0, &machine);
         std::thread::sleep(seconds(30).saturating_sub(began.elapsed()));
         progress.wait_for_progress();
         drop(revert);
@@ -104,17 +97,30 @@ fn clients_are_served_during_an_api_server_outage() {
     });
 }
 
-/// Kills the first peer. Its successor has to verify tokens with the signing keys that are stored on its disk.
-fn restart_peer(demo: &Hypercube<'_>, machine: &str) {
+/// Pauses the API server until the result is dropped.
+pub fn pause_api_server() -> impl Drop {
+    let machines =
+        kubectl(&["get", "nodes", "-l", "node-role.kubernetes.io/control-plane", "-o", "name"]).ok();
+    let machine = machines.trim().trim_start_matches("node/").to_owned();
+    // Other parts of the control plane keep running, because pods need its DNS server.
+    let signal = move |name: &str| run_on(&machine, &format!("pkill -{name} -x kube-apiserver"));
+    signal("STOP");
+    RevertOnDrop(move || signal("CONT"))
+}
+
+/// Kills a peer. Its successor has to verify tokens with the signing keys that are stored on its disk.
+pub fn restart_peer(demo: &Hypercube<'_>, vertex: u16, machine: &str) {
     let client = http::client();
     let response = || {
-        let url = format!("{}/v1/topics", demo.endpoints[0]);
+        let url = format!("{}/v1/topics", demo.endpoints[usize::from(vertex)]);
         HttpResponse::of(&client, client.get(url)).ok().filter(|response| response.status != 503)
     };
-    let script = "for pid in $(pgrep -x hcube-node); do \
-                  if grep -qz POD_NAME=demo-0 /proc/$pid/environ; then kill -KILL $pid; fi; done";
-    run_on(machine, script);
-    hcube_tests::eventually("the end of the first peer", seconds(10), || response().is_none().then_some(()));
+    let script = format!(
+        "for pid in $(pgrep -x hcube-node); do \
+         if grep -qz POD_NAME=demo-{vertex} /proc/$pid/environ; then kill -KILL $pid; fi; done"
+    );
+    run_on(machine, &script);
+    hcube_tests::eventually("the end of the peer", seconds(10), || response().is_none().then_some(()));
     let _ = hcube_tests::eventually("the restarted peer", seconds(60), response).expect(200);
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use hcube_tests::kubernetes::{Hypercube, Namespace, figures, operator, spec};
+use hcube_tests::kubernetes::{Hypercube, Namespace, figures, load_test_image, operator, spec};
 use hcube_tests::load::LoadProgress;
 use hcube_tests::seconds;
 use serde_json::{Value, json};
@@ -84,5 +84,19 @@ fn a_feature_level_can_be_held_and_released_but_not_be_unknown() {
         {
             assert!(shown.contains(&format!("feature level {NEWEST_LEVEL}")), "{shown}");
         }
+    });
+}
+
+#[test]
+#[ignore = "builds the first release"]
+fn the_first_release_is_upgraded_under_load() {
+    let namespace = Namespace::exclusive("hct-upgrade");
+    let mut released = spec(3);
+    released["image"] = load_test_image("released").into();
+    let demo = Hypercube::apply(&namespace, "demo", &released, 3);
+    assert_eq!(level(&demo.get()), Some(1));
+    demo.under_load(3, |progress| {
+        roll("from the first release", &demo, &json!({ "image": null }), progress, |_| {});
+        let _ = demo.wait_until("has the newest level", |object| level(object) == Some(NEWEST_LEVEL));
     });
 }

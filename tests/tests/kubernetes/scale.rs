@@ -35,18 +35,31 @@ fn scaling_up_and_down_loses_nothing() {
 
 #[test]
 fn pooled_clients_of_the_service_do_not_notice_that_peers_are_removed() {
-    let namespace = Namespace::shared("hct-pooled");
+    scale_down_under_pooled_clients(&Namespace::shared("hct-pooled"), 1);
+}
+
+#[test]
+#[ignore = "takes five minutes"]
+fn pooled_clients_do_not_notice_ten_scale_downs() {
+    scale_down_under_pooled_clients(&Namespace::exclusive("hct-pooled-often"), 10);
+}
+
+fn scale_down_under_pooled_clients(namespace: &Namespace, times: u32) {
     let mut exposed = spec(5);
     exposed["service"] = json!({ "type": "NodePort" });
-    let demo = Hypercube::apply(&namespace, "demo", &exposed, 5);
+    let demo = Hypercube::apply(namespace, "demo", &exposed, 5);
     demo.create_topic("t", 4);
-    let publishes = demo.pooled_publishes_during("t", || {
-        demo.scale(3);
+    for _ in 0..times {
+        demo.scale(5);
         let _ = demo.wait_complete();
-    });
-    let longest = figures::seconds(publishes.longest_wait);
-    figures::record("scale", "5 to 3, longest wait of a pooled client", &longest);
-    assert_eq!(publishes.failed, Vec::<String>::new(), "of {} messages", publishes.sent);
+        let publishes = demo.pooled_publishes_during("t", || {
+            demo.scale(3);
+            let _ = demo.wait_complete();
+        });
+        let longest = figures::seconds(publishes.longest_wait);
+        figures::record("scale", "5 to 3, longest wait of a pooled client", &longest);
+        assert_eq!(publishes.failed, Vec::<String>::new(), "of {} messages", publishes.sent);
+    }
 }
 
 #[test]

@@ -1,0 +1,125 @@
+"""Starts hcube, Kafka and their clients on loopback, and stops them again."""
+
+import os
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from confluent_kafka.admin import AdminClient
+from confluent_kafka.cimpl import NewTopic
+
+TOOLS = Path(os.environ["KAFKA_TOOLS"])
+HCUBE = os.environ["HCUBE_BIN"]
+# For JVMs that end before their optimizing compiler would pay off.
+SHORT_LIVED = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+# The options of Kafka's own start script.
+BROKER = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
+
+
+def java(*arguments: str, jars: str = "tools", options: list[str] = SHORT_LIVED) -> list[str]:
+    path = f"{TOOLS}/{jars}/*:{TOOLS}/classes"
+    return ["java", *options, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path, *arguments]
+
+
+def run(command: list[str], text: str = "") -> str:
+    done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=600, check=False)
+    if done.returncode:
+        raise RuntimeError(f"{command}: {done.stdout[-3000:]}{done.stderr[-3000:]}")
+    return done.stdout
+
+
+@contextmanager
+def running(name: str, command: list[str]) -> Iterator[Path]:
+    """Runs a program in the background, and yields the file with its output."""
+    log = TOOLS / f"{name}.log"
+    with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
+        try:
+            yield log
+        finally:
+            process.terminate()
+            try:
+                process.wait(15)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+def eventually(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 240
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{what}; see the logs in {TOOLS}")
+        time.sleep(0.2)
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return int(server.getsockname()[1])
+
+
+@dataclass
+class Cluster:
+    name: str
+    ports: list[int]
+    directory: Path
+
+    @property
+    def servers(self) -> str:
+        return ",".join(f"127.0.0.1:{port}" for port in self.ports)
+
+    def admin(self) -> AdminClient:
+        return AdminClient({"bootstrap.servers": self.servers, "log_level": 0})
+
+    def create(self, topic: str, partitions: int, settings: dict[str, str] | None = None) -> None:
+        admin = self.admin()
+        admin.create_topics([NewTopic(topic, partitions, len(self.ports), config=settings or {})])[topic].result()
+
+    def delete(self, topic: str) -> None:
+        admin = self.admin()
+        admin.delete_topics([topic])[topic].result()
+
+    def properties(self, name: str, settings: Mapping[str, object]) -> str:
+        """Writes a file with settings, and returns its path."""
+        path = self.directory / f"{name}.properties"
+        path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+        return str(path)
+
+
+@contextmanager
+def hcube(peers: int) -> Iterator[Cluster]:
+    port = 20000 + os.getpid() % 30 * 300
+    with tempfile.TemporaryDirectory() as directory:
+        place = ["--dir", f"{directory}/hypercube"]
+        run([HCUBE, "local", "up", "--peers", str(peers), "--base-port", str(port), *place])
+        try:
+            yield Cluster("hcube", list(range(port, port + peers)), Path(directory))
+        finally:
+            run([HCUBE, "local", "down", *place])
+
+
+@contextmanager
+def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as processes:
+        cluster = Cluster("Kafka", [free_port() for _ in range(brokers)], Path(directory))
+        controllers = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
+        for number, port in enumerate(cluster.ports):
+            settings = {
+                "process.roles": "broker,controller",
+                "node.id": number,
+                "controller.quorum.voters": ",".join(f"{id}@{at}" for id, at in enumerate(controllers)),
+                "controller.listener.names": "CONTROLLER",
+                "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controllers[number]}",
+                "log.dirs": f"{directory}/{number}",
+                "log.segment.delete.delay.ms": 1000,
+                "min.insync.replicas": brokers // 2 + 1,
+                "offsets.topic.replication.factor": brokers,
+            }
+            file = cluster.properties(f"broker-{number}", settings)
+            run(java("kafka.tools.StorageTool", "format", "-t", "aGN1YmUtYmVuY2gtMDAwMQ", "-c", file))
+            processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file, options=options)))
+        eventually("Kafka starts", lambda: len(cluster.admin().list_topics(timeout=200).brokers) == brokers)
+        yield cluster

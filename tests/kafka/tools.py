@@ -1,0 +1,142 @@
+"""Kafka's own tools do their jobs on three peers."""
+
+import json
+import unittest
+import urllib.request
+
+from clusters import Cluster, eventually, free_port, hcube, java, kafka, run, running
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+
+def tool(cluster: Cluster, name: str, arguments: str, text: str = "") -> str:
+    return run(java(f"org.apache.kafka.tools.{name}", "--bootstrap-server", cluster.servers, *arguments.split()), text)
+
+
+def consumer(cluster: Cluster, group: str) -> Consumer:
+    return Consumer({"bootstrap.servers": cluster.servers, "group.id": group, "enable.auto.commit": False})
+
+
+def read(cluster: Cluster, topic: str, count: int) -> list[object]:
+    reader = consumer(cluster, "reader")
+    reader.assign([TopicPartition(topic, 1, 0)])
+    messages = reader.consume(count, 120)
+    reader.close()
+    return [(one.offset(), one.key(), one.value(), one.headers(), one.timestamp()) for one in messages]
+
+
+def committed(member: Consumer) -> int | None:
+    try:
+        return member.committed([TopicPartition("orders", 1)], 60)[0].offset
+    except KafkaException:
+        return None
+
+
+def put(url: str, body: dict[str, str]) -> bool:
+    request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"}, method="PUT")
+    try:
+        urllib.request.urlopen(request, timeout=30).close()
+    except OSError:
+        return False
+    return True
+
+
+class Tools(unittest.TestCase):
+    def setUp(self) -> None:
+        self.cube = self.enterContext(hcube(3))
+
+    def test_command_line(self) -> None:
+        cube = self.cube
+        tool(cube, "TopicCommand", "--create --topic t --partitions 1 --config cleanup.policy=compact")
+        tool(cube, "ConsoleProducer", "--topic t", "one\ntwo\n")
+        tool(cube, "TopicCommand", "--alter --topic t --partitions 2")
+        configs = java("kafka.admin.ConfigCommand", "--bootstrap-server", cube.servers, "--topic", "t")
+        run([*configs, "--alter", "--add-config", "retention.ms=3600000"])
+        self.assertIn("retention.ms=3600000", run([*configs, "--describe"]))
+        self.assertRegex(tool(cube, "TopicCommand", "--describe --topic t"), "PartitionCount: 2.*policy=compact")
+        self.assertRegex(tool(cube, "LogDirsCommand", "--describe"), '"partition":"t-0","size":[1-9]')
+        groups = "consumer.group.ConsumerGroupCommand"
+        for protocol in ["classic", "consumer"]:
+            options = f"--group g --from-beginning --max-messages 2 --command-property group.protocol={protocol}"
+            self.assertIn("one\ntwo\n", tool(cube, "consumer.ConsoleConsumer", f"--topic t {options}"))
+            self.assertRegex(tool(cube, groups, "--describe --group g"), "g +t +0 +2 +2 +0")
+            tool(cube, groups, "--reset-offsets --group g --topic t --to-earliest --execute")
+        self.assertEqual(tool(cube, groups, "--list"), "g\n")
+        tool(cube, groups, "--delete --group g")
+        self.assertEqual(tool(cube, groups, "--list"), "")
+        tool(cube, "TopicCommand", "--delete --topic t")
+        self.assertNotIn("t", cube.admin().list_topics().topics)
+
+    def test_transactions_are_refused(self) -> None:
+        producer = Producer({"bootstrap.servers": self.cube.servers, "transactional.id": "t", "log_level": 0})
+        with self.assertRaises(KafkaException) as refusal:
+            producer.init_transactions(20)
+        self.assertTrue(refusal.exception.args[0].fatal(), refusal.exception)
+
+    def test_connect_continues_after_a_restart(self) -> None:
+        source = self.cube.directory / "source.txt"
+        sink = self.cube.directory / "sink.txt"
+        sink.touch()
+        url = f"http://127.0.0.1:{free_port()}"
+        settings = {
+            "bootstrap.servers": self.cube.servers,
+            "group.id": "connect",
+            "listeners": url,
+            "plugin.discovery": "service_load",
+            **{f"{part}.converter": "org.apache.kafka.connect.storage.StringConverter" for part in ["key", "value"]},
+            **{f"{kind}.storage.topic": f"connect-{kind}" for kind in ["config", "offset", "status"]},
+        }
+        worker = java("org.apache.kafka.connect.cli.ConnectDistributed", self.cube.properties("connect", settings))
+        source.write_text("one\ntwo\n")
+        with running("connect", worker):
+            reads = {"connector.class": "FileStreamSource", "file": str(source), "topic": "lines"}
+            writes = {"connector.class": "FileStreamSink", "file": str(sink), "topics": "lines"}
+            eventually("a source", lambda: put(f"{url}/connectors/source/config", reads))
+            eventually("a sink", lambda: put(f"{url}/connectors/sink/config", writes))
+            eventually("the first lines", lambda: "two" in sink.read_text())
+        source.write_text("one\ntwo\nthree\n")
+        with running("connect-again", worker):
+            eventually("the last line", lambda: "three" in sink.read_text())
+        self.assertEqual(sink.read_text(), source.read_text())
+
+    def test_streams_passes_its_smoke_test(self) -> None:
+        results = ["echo", "max", "min", "min-suppressed", "min-raw", "dif", "sum", "sws-raw", "sws-suppressed"]
+        for topic in ["data", *results, "cnt", "avg", "tagg"]:
+            self.cube.create(topic, 3)
+        settings = {
+            "bootstrap.servers": self.cube.servers,
+            "processing.guarantee": "at_least_once",
+            "state.dir": self.cube.directory / "state",
+            "commit.interval.ms": 1000,
+        }
+        file = self.cube.properties("streams", settings)
+        smoke_test = java("org.apache.kafka.streams.tests.StreamsSmokeTest", file, jars="streams")
+        with running("streams", [*smoke_test, "process"]):
+            self.assertRegex(run([*smoke_test, "run"]), "(?s)ALL-RECORDS-DELIVERED.*SUCCESS")
+
+    def test_mirror_maker_moves_messages_settings_and_groups(self) -> None:
+        old = self.enterContext(kafka(1))
+        old.create("orders", 2, {"cleanup.policy": "compact"})
+        producer = Producer({"bootstrap.servers": old.servers})
+        for number in range(100):
+            producer.produce("orders", f"order {number}" if number else None, str(number), 1, headers={"a": "b"})
+        producer.flush()
+        billing = consumer(old, "billing")
+        eventually("a coordinator", lambda: committed(billing))
+        billing.commit(offsets=[TopicPartition("orders", 1, 100)], asynchronous=False)
+        billing.close()
+        with open("examples/kafka/mirror-maker.properties") as example:
+            settings = example.read().replace("kafka:9092", old.servers).replace("127.0.0.1:8000", self.cube.servers)
+        file = old.directory / "mirror-maker.properties"
+        file.write_text(settings)
+        command = java("org.apache.kafka.connect.mirror.MirrorMaker", str(file), "--clusters", "hcube")
+        with running("mirror-maker", command):
+            moved = consumer(self.cube, "billing")
+            eventually("the group", lambda: committed(moved) == 100)
+            moved.close()
+        copies = read(self.cube, "orders", 100)
+        self.assertEqual((len(copies), copies), (100, read(old, "orders", 100)))
+        self.assertRegex(tool(self.cube, "TopicCommand", "--describe --topic orders"), "Count: 2.*policy=compact")
+
+
+if __name__ == "__main__":
+    unittest.main(verbosity=2)
