@@ -204,7 +204,11 @@ async fn fetch_group(
         if member.is_some() { find(context, group).await } else { find_watched(context, group).await };
     let found = found.map_err(|problem| code(&problem))?;
     if let Some((id, epoch)) = member {
-        found.group.lock().consumers.check(Instant::now(), id.as_str(), epoch, std::iter::empty())?;
+        let mut group = found.group.lock();
+        // Some members of the classic protocol name themselves too.
+        if group.classic.members.is_empty() {
+            group.consumers.check(Instant::now(), id.as_str(), epoch, std::iter::empty())?;
+        }
     }
     let Some(wanted) = wanted else { return Ok(all_topics(context, &found.group.lock().stored)) };
     let mut topics = Vec::with_capacity(wanted.len());
