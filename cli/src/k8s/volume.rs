@@ -55,7 +55,7 @@ pub fn print_kafka(names: &ObjectNames, library: KafkaLibrary, output: &Output) 
                 ("sasl.oauthbearer.token.endpoint.url", format!("file://{token}")),
             ]);
             format!(
-                "kafka-clients 4.1 or newer, and java -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file://{token}"
+                "kafka-clients 4.1 or newer, jackson-databind, jose4j, and java -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file://{token}"
             )
         }
     };

@@ -172,7 +172,7 @@ async fn one_address_is_enough_for_all_peers() {
     let addresses: Vec<SocketAddr> =
         hypercube.peers.iter().map(|peer| peer.server.client_address()).collect();
     let mut direct = KafkaClient::connect(&hypercube, addresses[0], "127.0.0.1").await;
-    assert_eq!(direct.brokers().await.len(), 3);
+    eventually("three brokers", async || (direct.brokers().await.len() == 3).then_some(())).await;
     // A load balancer would choose a peer for each connection.
     let mut clients = Vec::new();
     for address in &addresses {

@@ -1,14 +1,11 @@
 //! Annotations of topics: settings that the metadata stores for a protocol, without knowing their meaning.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use super::command::CommandError;
-use super::{Meta, Topic};
+use super::Meta;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::ids::TopicId;
-use crate::limits;
 
 /// Values by name.
 pub type Annotations = BTreeMap<String, String>;
@@ -19,32 +16,6 @@ impl Meta {
     pub fn annotations(&self, topic: TopicId) -> &Annotations {
         static NONE: Annotations = Annotations::new();
         self.annotations.get(&topic).unwrap_or(&NONE)
-    }
-
-    /// Applies [`MetaCommand::PutTopic`](super::MetaCommand::PutTopic).
-    pub(super) fn put_topic(
-        &mut self,
-        topic: Topic,
-        is_new: bool,
-        annotations: Annotations,
-    ) -> Result<Arc<Topic>, CommandError> {
-        if is_new && self.topic(&topic.name).is_some() {
-            return self.create(topic);
-        }
-        let added = encoded_bytes(&annotations) + if is_new { topic.encoded_bytes_max() } else { 0 };
-        if self.topics_bytes - encoded_bytes(self.annotations(topic.id)) + added > limits::TOPICS_BYTES_MAX {
-            return Err(CommandError::TooMany);
-        }
-        let topic = if is_new {
-            self.create(topic)?
-        } else {
-            let current = self.existing(&topic.name, topic.id)?.as_ref().clone();
-            // A peer that has applied the version of a topic also has its annotations.
-            let version = self.topics_version + 1;
-            self.replace_topic(Topic { retention: topic.retention, version, ..current })?
-        };
-        self.annotate(topic.id, annotations);
-        Ok(topic)
     }
 
     pub(super) fn annotate(&mut self, topic: TopicId, annotations: Annotations) {
@@ -82,7 +53,7 @@ impl Meta {
 }
 
 /// Size in a snapshot, with the id of the topic and all lengths.
-fn encoded_bytes(annotations: &Annotations) -> usize {
+pub(super) fn encoded_bytes(annotations: &Annotations) -> usize {
     let pairs: usize = annotations.iter().map(|(name, value)| 8 + name.len() + value.len()).sum();
     if pairs == 0 { 0 } else { 20 + pairs }
 }
@@ -101,9 +72,10 @@ pub(super) fn read_annotations(reader: &mut Reader) -> Result<Annotations, Decod
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Founder, MetaCommand, genesis};
+    use super::super::{Founder, MetaCommand, Topic, genesis};
     use super::*;
     use crate::ids::{ClusterId, Incarnation, Vertex};
+    use crate::limits;
     use crate::topic::Retention;
 
     fn put(id: u128, is_new: bool, value: &str) -> MetaCommand {

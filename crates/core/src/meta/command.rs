@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::annotations::{Annotations, read_annotations, write_annotations};
+use super::annotations::{Annotations, encoded_bytes, read_annotations, write_annotations};
 use super::change::{Change, ChangeError, Changed};
 use super::{Meta, Topic};
 use crate::access::{AccessChange, AccessTooLarge, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner};
@@ -182,7 +182,32 @@ impl Meta {
         Ok(self.insert_topic(topic))
     }
 
-    pub(super) fn existing(&self, name: &Name, id: TopicId) -> Result<&Arc<Topic>, CommandError> {
+    fn put_topic(
+        &mut self,
+        topic: Topic,
+        is_new: bool,
+        annotations: Annotations,
+    ) -> Result<Arc<Topic>, CommandError> {
+        if is_new && self.topic(&topic.name).is_some() {
+            return self.create(topic);
+        }
+        let added = encoded_bytes(&annotations) + if is_new { topic.encoded_bytes_max() } else { 0 };
+        if self.topics_bytes - encoded_bytes(self.annotations(topic.id)) + added > limits::TOPICS_BYTES_MAX {
+            return Err(CommandError::TooMany);
+        }
+        let topic = if is_new {
+            self.create(topic)?
+        } else {
+            let current = self.existing(&topic.name, topic.id)?.as_ref().clone();
+            // A peer that has applied the version of a topic also has its annotations.
+            let version = self.topics_version + 1;
+            self.replace_topic(Topic { retention: topic.retention, version, ..current })?
+        };
+        self.annotate(topic.id, annotations);
+        Ok(topic)
+    }
+
+    fn existing(&self, name: &Name, id: TopicId) -> Result<&Arc<Topic>, CommandError> {
         self.topic(name).filter(|topic| topic.id == id).ok_or(CommandError::Unknown)
     }
 
@@ -232,7 +257,7 @@ impl Meta {
     }
 
     /// Replaces a topic whose groups or settings have changed.
-    pub(super) fn replace_topic(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
+    fn replace_topic(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
         let before = self.topic(&topic.name).map_or(0, |topic| topic.encoded_bytes_max());
         if self.topics_bytes - before + topic.encoded_bytes_max() > limits::TOPICS_BYTES_MAX {
             return Err(CommandError::TooMany);
@@ -256,7 +281,7 @@ impl Meta {
         Ok(topic)
     }
 
-    pub(super) fn create(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
+    fn create(&mut self, topic: Topic) -> Result<Arc<Topic>, CommandError> {
         if let Some(existing) = self.topic(&topic.name) {
             // A retry has the same id. A different request for the same properties also succeeds.
             let same = existing.id == topic.id

@@ -19,7 +19,7 @@ const TOPIC: TopicId = TopicId(1);
 const SESSION: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PlantedBug {
+enum DeliberateBug {
     CommitOfOldGeneration,
     RebalanceForgetsCommits,
     AnswerBeforeCommit,
@@ -55,7 +55,7 @@ struct Client {
 
 struct World {
     random: StdRng,
-    bug: Option<PlantedBug>,
+    bug: Option<DeliberateBug>,
     now: Instant,
     log: Vec<Vec<u8>>,
     /// All but the last one are fenced.
@@ -69,10 +69,10 @@ struct World {
 impl World {
     fn append(&mut self, at: usize, mut entry: GroupEntry) -> Result<(), ErrorCode> {
         if at + 1 < self.coordinators.len() {
-            let answers = self.bug == Some(PlantedBug::AnswerBeforeCommit) && !entry.commits.is_empty();
+            let answers = self.bug == Some(DeliberateBug::AnswerBeforeCommit) && !entry.commits.is_empty();
             return if answers { Ok(()) } else { Err(ErrorCode::NotCoordinator) };
         }
-        if self.bug == Some(PlantedBug::RebalanceForgetsCommits) && entry.generation.is_some() {
+        if self.bug == Some(DeliberateBug::RebalanceForgetsCommits) && entry.generation.is_some() {
             entry.deleted_topics.insert(TOPIC);
         }
         self.log.extend(encode(&entry));
@@ -92,7 +92,7 @@ impl World {
             // A compaction.
             self.log = encode(&stored.entry());
         }
-        if self.bug == Some(PlantedBug::MembersNotRestored) {
+        if self.bug == Some(DeliberateBug::MembersNotRestored) {
             stored.members.clear();
         }
         self.coordinators.push(GroupState::restore(self.now, stored));
@@ -145,7 +145,7 @@ impl World {
         let checked = self.coordinators[client.at].check_commit(self.now, &from, std::iter::empty());
         let offset = self.random.random();
         let commits = vec![(TOPIC, partition.into(), Commit { offset, ..Commit::default() })];
-        if (checked.is_ok() || self.bug == Some(PlantedBug::CommitOfOldGeneration))
+        if (checked.is_ok() || self.bug == Some(DeliberateBug::CommitOfOldGeneration))
             && self.append(client.at, GroupEntry { commits, ..GroupEntry::default() }).is_ok()
         {
             self.acknowledged.insert(partition, offset);
@@ -203,7 +203,7 @@ fn require(holds: bool, violation: Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(violation) }
 }
 
-fn run(seed: u64, bug: Option<PlantedBug>) -> Result<(), Violation> {
+fn run(seed: u64, bug: Option<DeliberateBug>) -> Result<(), Violation> {
     let mut world = World {
         random: StdRng::seed_from_u64(seed),
         bug,
@@ -240,12 +240,12 @@ fn commits_and_assignments_survive_all_faults() {
 }
 
 #[test]
-fn planted_bugs_are_found() {
+fn deliberate_bugs_are_found() {
     for (bug, violation) in [
-        (PlantedBug::CommitOfOldGeneration, Violation::TwoOwners),
-        (PlantedBug::RebalanceForgetsCommits, Violation::LostCommit),
-        (PlantedBug::AnswerBeforeCommit, Violation::LostCommit),
-        (PlantedBug::MembersNotRestored, Violation::NeedlessRebalance),
+        (DeliberateBug::CommitOfOldGeneration, Violation::TwoOwners),
+        (DeliberateBug::RebalanceForgetsCommits, Violation::LostCommit),
+        (DeliberateBug::AnswerBeforeCommit, Violation::LostCommit),
+        (DeliberateBug::MembersNotRestored, Violation::NeedlessRebalance),
     ] {
         assert_eq!((0..SEEDS).find_map(|seed| run(seed, Some(bug)).err()), Some(violation), "{bug:?}");
     }
