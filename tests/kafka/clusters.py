@@ -78,10 +78,6 @@ class Cluster:
         admin = self.admin()
         admin.create_topics([NewTopic(topic, partitions, len(self.ports), config=settings or {})])[topic].result()
 
-    def delete(self, topic: str) -> None:
-        admin = self.admin()
-        admin.delete_topics([topic])[topic].result()
-
     def properties(self, name: str, settings: Mapping[str, object]) -> str:
         """Writes a file with settings, and returns its path."""
         path = self.directory / f"{name}.properties"
@@ -114,7 +110,6 @@ def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
                 "controller.listener.names": "CONTROLLER",
                 "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://{controllers[number]}",
                 "log.dirs": f"{directory}/{number}",
-                "log.segment.delete.delay.ms": 1000,
                 "min.insync.replicas": brokers // 2 + 1,
                 "offsets.topic.replication.factor": brokers,
             }

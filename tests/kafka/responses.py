@@ -17,6 +17,7 @@ EXPECTED = {
     r"\.(ClusterID|Port|Dir)$": "names of the installation",
     r"\.ErrorMessage$": "texts are our own",
     r"\.LeaderEpoch$": "there are no leader epochs",
+    r"valid: CreateTopics.*ReplicationFactor$": "it is the one that the hypercube has with enough peers",
     r"Produce.*LogStartOffset$": "producers only need it with UNKNOWN_PRODUCER_ID, and get it then",
     r"repeated: Produce.*LogAppendTime$": "Kafka returns the producer's time for a duplicate, and no time otherwise",
     r"past: ListOffsets.*Timestamp$": "searches use the time of the leader",
