@@ -236,6 +236,10 @@ fn mistakes_are_refused_and_repeated_commands_continue() {
     for number in 1..=2 {
         let _ = servers.run(number, "systemctl stop hcube").ok();
     }
+    // For a moment, its peer still lists the last one as up, and the command fails to connect to it.
+    eventually("a peer that knows that the others are down", seconds(30), || {
+        (servers.run(3, "hcube server leave").code != Some(5)).then_some(())
+    });
     fails(3, "hcube server leave", "no other server responds");
     let refused = servers.run(3, "hcube server invite").expect_code(5);
     assert!(refused.stderr.contains("hcube doctor"), "{refused}");
