@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[cfg(target_os = "linux")]
-use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags, fallocate, fcntl_getfl, fcntl_setfl, statx};
 #[cfg(target_os = "linux")]
 use rustix::io::{Errno, retry_on_intr};
 
@@ -196,6 +196,14 @@ impl File for fs::File {
     }
 
     fn links(&self) -> io::Result<u64> {
+        // Requests no timestamps. Since Linux 6.13, reading them makes the next write update the inode, which the next sync may
+        // have to write too.
+        #[cfg(target_os = "linux")]
+        if let Ok(found) = statx(self, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK)
+            && StatxFlags::from_bits_retain(found.stx_mask).contains(StatxFlags::NLINK)
+        {
+            return Ok(found.stx_nlink.into());
+        }
         Ok(self.metadata()?.nlink())
     }
 
