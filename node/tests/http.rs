@@ -22,6 +22,9 @@ mod harness;
 #[path = "http/kafka.rs"]
 mod kafka;
 #[cfg(feature = "kafka")]
+#[path = "http/kafka_log.rs"]
+mod kafka_log;
+#[cfg(feature = "kafka")]
 #[path = "http/kafka_refusals.rs"]
 mod kafka_refusals;
 #[path = "http/limits.rs"]

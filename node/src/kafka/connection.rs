@@ -1,13 +1,14 @@
 //! One connection: requests are served at the same time, and answered in their order, which clients rely on.
 
-use std::io;
+use std::io::{self, IoSlice};
+use std::iter::{from_fn, once};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
 use hcube_tls::tokio_rustls::TlsConnector;
 use kacrab_protocol::generated::{
@@ -100,13 +101,12 @@ impl KafkaConnection {
                 biased;
                 () = closed(&mut phases), if is_reading => is_reading = false,
                 Some(reply) = replies.next(), if !replies.is_empty() => {
-                    let Reply { bytes, _resources } = reply?;
-                    if let Some(bytes) = bytes {
-                        self.client.state.chunk_queued();
-                        let sent = timeout(TRANSFER_TIMEOUT, send(&mut writer, &bytes)).await;
-                        self.client.state.chunk_done();
-                        sent??;
-                    }
+                    // One write sends all responses that are complete.
+                    let mut complete = Vec::new();
+                    let mut results = once(reply).chain(from_fn(|| replies.next().now_or_never().flatten()));
+                    let served = results.try_for_each(|reply| reply.map(|reply| complete.push(reply)));
+                    self.send(&mut writer, &complete).await?;
+                    served?;
                 }
                 serving = async { next.as_mut().expect("polled only if there is one").await }, if next.is_some() => {
                     next = None;
@@ -119,6 +119,18 @@ impl KafkaConnection {
             }
         }
         writer.shutdown().await
+    }
+
+    async fn send(&self, writer: &mut (impl AsyncWrite + Unpin), replies: &[Reply]) -> io::Result<()> {
+        let mut slices: Vec<_> =
+            replies.iter().filter_map(|reply| reply.bytes.as_deref()).map(IoSlice::new).collect();
+        if slices.is_empty() {
+            return Ok(());
+        }
+        self.client.state.chunk_queued();
+        let sent = timeout(TRANSFER_TIMEOUT, write_all(writer, &mut slices)).await;
+        self.client.state.chunk_done();
+        sent?
     }
 
     /// Admits a request, and returns the future that serves it. The first poll sends a publish to the core, so publishes keep
@@ -271,8 +283,13 @@ fn lock(authentication: &Mutex<Authentication>) -> MutexGuard<'_, Authentication
     authentication.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn send(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
-    writer.write_all(bytes).await?;
+async fn write_all(writer: &mut (impl AsyncWrite + Unpin), mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    while !slices.is_empty() {
+        match writer.write_vectored(slices).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut slices, written),
+        }
+    }
     // TLS records that do not fit into the socket are only sent by a flush.
     writer.flush().await
 }

@@ -82,7 +82,11 @@ impl KafkaRequest {
             ApiKey::Fetch => {
                 let request = FetchRequestData::read(&mut self.body, self.version)?;
                 let response = fetch::fetch(context, request, memory).await;
-                self.response(|out, version| response.write(out, version))
+                self.response(|out, version| {
+                    // A buffer that grows would copy the records again.
+                    out.reserve(response.encoded_len(version)?);
+                    response.write(out, version)
+                })
             }
             ApiKey::ListOffsets => serve!(ListOffsetsRequestData, offsets::list),
             ApiKey::Metadata => {

@@ -58,14 +58,17 @@ pub(super) async fn fetch(
     let wait_ms = u32::try_from(request.max_wait_ms).unwrap_or_default().min(WAIT_MS_MAX);
     let timeout = Duration::from_millis(wait_ms.into());
     let deadline = Instant::now() + timeout;
-    let mut results = read_all(&context, &positions, bytes_max).await;
-    if wait_ms > 0 && !is_enough(&results, request.min_bytes.min(1)) {
+    let wait_ms = if request.min_bytes > 0 { wait_ms } else { 0 };
+    // A single partition needs one request to the core, which reads or waits.
+    let first_wait_ms = if positions.len() == 1 { wait_ms } else { 0 };
+    let mut results = read_all(&context, &positions, bytes_max, first_wait_ms).await;
+    if wait_ms > first_wait_ms && !is_enough(&results, 1) {
         wait(&context, &positions, &mut results, bytes_max, wait_ms).await;
     }
     while request.min_bytes > 1 && !is_enough(&results, request.min_bytes) && Instant::now() < deadline {
         results.clear();
         sleep((timeout / READS_MAX).min(deadline - Instant::now())).await;
-        results = read_all(&context, &positions, bytes_max).await;
+        results = read_all(&context, &positions, bytes_max, 0).await;
     }
     let meta = context.broker.handle.meta();
     let mut encoded = Vec::with_capacity(results.len());
@@ -84,13 +87,19 @@ pub(super) async fn fetch(
 }
 
 /// Only the first batch of a response may exceed `bytes_max`. Clients close the connection after larger responses.
-async fn read_all(context: &KafkaContext, positions: &[Position<'_>], bytes_max: i32) -> Vec<Fetched> {
+async fn read_all(
+    context: &KafkaContext,
+    positions: &[Position<'_>],
+    bytes_max: i32,
+    wait_ms: u32,
+) -> Vec<Fetched> {
     let mut left = bytes_max;
     let mut results = Vec::with_capacity(positions.len());
     for positions in positions.chunks(CONCURRENCY) {
         let count = i32::try_from(positions.len()).unwrap_or(i32::MAX);
         let share = if left > 0 { (left / count).max(1) } else { 0 };
-        let reads: Vec<_> = positions.iter().map(|position| read(context, position, share, 0)).collect();
+        let reads: Vec<_> =
+            positions.iter().map(|position| read(context, position, share, wait_ms)).collect();
         for mut result in stream::iter(reads).buffered(CONCURRENCY).collect::<Vec<_>>().await {
             if let Ok(chunk) = &mut result {
                 chunk.batches.retain(|stored| {

@@ -34,8 +34,7 @@ pub struct KafkaClient(Box<dyn Socket>);
 pub async fn commit(hypercube: &TestHypercube, topic: &str, group: &str, offset: i64) {
     eventually("a commit", async || {
         for peer in &hypercube.peers {
-            let socket = TcpStream::connect(peer.server.client_address()).await.unwrap();
-            let mut client = KafkaClient(Box::new(socket));
+            let mut client = KafkaClient::without_tls(peer.server.client_address()).await;
             if client.has_coordinator(group).await && client.commit(topic, group, offset).await == 0 {
                 return Some(());
             }
@@ -46,6 +45,10 @@ pub async fn commit(hypercube: &TestHypercube, topic: &str, group: &str, offset:
 }
 
 impl KafkaClient {
+    pub async fn without_tls(address: SocketAddr) -> Self {
+        Self(Box::new(TcpStream::connect(address).await.unwrap()))
+    }
+
     async fn connect(hypercube: &TestHypercube, address: SocketAddr, host: &str) -> Self {
         Self::with_token(hypercube, address, host, TOKEN).await.unwrap()
     }
@@ -81,7 +84,7 @@ impl KafkaClient {
         self.receive(key, version).await
     }
 
-    async fn send(&mut self, key: ApiKey, version: i16, write: impl FnOnce(&mut BytesMut)) {
+    pub async fn send(&mut self, key: ApiKey, version: i16, write: impl FnOnce(&mut BytesMut)) {
         let mut request = BytesMut::new();
         let header = RequestHeaderData::default().with_request_api_key(key as i16);
         let header = header.with_request_api_version(version).with_client_id(Some("test".to_owned().into()));
@@ -93,7 +96,7 @@ impl KafkaClient {
         self.0.write_all(&frame).await.unwrap();
     }
 
-    async fn receive(&mut self, key: ApiKey, version: i16) -> Bytes {
+    pub async fn receive(&mut self, key: ApiKey, version: i16) -> Bytes {
         let length = self.0.read_u32().await.unwrap();
         let mut response = vec![0; length as usize];
         self.0.read_exact(&mut response).await.unwrap();
