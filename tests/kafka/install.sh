@@ -8,6 +8,7 @@ install_kafka_tools() {
     install_command pip3 python3-pip
     install_command mvn maven default-jdk-headless
     install_command go golang-go
+    install_header librdkafka/rdkafka.h librdkafka-dev
     key=$(cat tests/kafka/{pom.xml,install.sh} | sha256sum)
     if [[ "$(cat "$KAFKA_TOOLS/key" 2>/dev/null)" != "$key" ]]; then
         echo "tests/kafka: downloading Kafka's tools" >&2
@@ -21,4 +22,5 @@ install_kafka_tools() {
     fi
     javac -Xlint:all,-path -Werror -proc:none -cp "$KAFKA_TOOLS/tools/*" -d "$KAFKA_TOOLS/classes" tests/kafka/{.,members}/*.java
     go -C tests/kafka build -buildvcs=false -o "$KAFKA_TOOLS/bin/" ./...
+    cc -O2 -Wall -Wextra -Werror -o "$KAFKA_TOOLS/bin/producer" tests/kafka/producer.c -lrdkafka
 }

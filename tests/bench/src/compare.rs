@@ -23,7 +23,16 @@ const TMPFS: i64 = 0x0102_1994;
 pub fn ours(options: &Options) -> Vec<Box<dyn Contender>> {
     let launcher = LocalLauncher { program: options.hcube.clone(), tls: false };
     let with_tls = LocalLauncher { tls: true, ..launcher.clone() };
-    vec![Box::new(Hcube(launcher.clone())), Box::new(HcubeHttp(launcher)), Box::new(Hcube(with_tls))]
+    let mut contenders: Vec<Box<dyn Contender>> = vec![
+        Box::new(Hcube { name: "hcube", launcher: launcher.clone() }),
+        Box::new(Hcube { name: "hcube-tls", launcher: with_tls }),
+        Box::new(HcubeHttp(launcher)),
+    ];
+    if let Some(program) = options.baseline.clone() {
+        let launcher = LocalLauncher { program, tls: false };
+        contenders.push(Box::new(Hcube { name: "hcube-baseline", launcher }));
+    }
+    contenders
 }
 
 /// Measures the selected systems and prints the report. `absent` lists systems that cannot take part, with the reason.

@@ -19,4 +19,5 @@ pub mod scale;
 pub mod servers;
 pub mod system;
 pub mod systems;
+mod warm_up;
 pub mod workloads;

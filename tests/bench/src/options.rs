@@ -40,6 +40,9 @@ pub struct Options {
     /// Path of the program hcube
     #[arg(long, env = "HCUBE_BIN", value_name = "FILE")]
     pub hcube: PathBuf,
+    /// Path of another build of hcube, which is measured as the system `hcube-baseline`
+    #[arg(long, value_name = "FILE")]
+    pub baseline: Option<PathBuf>,
     /// Path of the program nats-server
     #[arg(long, env = "NATS_SERVER", value_name = "FILE")]
     pub nats_server: Option<PathBuf>,

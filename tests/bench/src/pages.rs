@@ -1,17 +1,15 @@
 //! Writes the figures of a run into the tables of `docs/benchmarks.md`, and the most important ones into the README.
 //!
-//! A table stands between `<!-- figures: NAME -->` and `<!-- end -->`. The last column has the measured commit. A row keeps its
-//! old figures if this run lacks one of them.
+//! A table stands between `<!-- figures: NAME -->` and `<!-- end -->`. Its first cell has the measured commit. A table keeps its
+//! old figures if this run lacks one of its rows or columns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::ValueEnum as _;
 
 use crate::figures::Results;
 use crate::report::number;
-use crate::scale::Workload;
 
 const BENCHMARKS: &str = "docs/benchmarks.md";
 const README: &str = "README.md";
@@ -42,15 +40,15 @@ const TABLES: [FigureTable; 4] = [
         rows: &[
             ("W1 one message in flight, messages/s", "w1"),
             ("W1 latency, p99 in ms", "w1-p99"),
-            ("W2 64 messages in flight, messages/s", "w2"),
+            ("W2 64 callers with a message in flight each, messages/s", "w2"),
             ("W2 latency, p99 in ms", "w2-p99"),
             ("W3 batches of 256-byte messages, messages/s", "w3-256"),
             ("W3 batches of 1 KiB messages, MB/s", "w3-1k"),
             ("W3 bytes written to disks for each of these bytes", "w3-1k-written"),
             ("W3 batches of 16 KiB messages, MB/s", "w3-16k"),
-            ("W4 100 topics, messages/s", "w4"),
+            ("W4 256 such callers and 100 topics, messages/s", "w4"),
             ("W5 one consumer reads back, messages/s", "w5"),
-            ("W6 50 subscribers, deliveries/s", "w6"),
+            ("W6 50 subscribers receive each message, deliveries/s", "w6"),
             ("W6 delivery at 200 messages/s, p99 in ms", "w6-p99"),
             ("W7 pause after `kill -9` of the leader, ms", "w7-gap"),
             ("W8 start to the first acknowledgement, ms", "w8-start"),
@@ -77,7 +75,7 @@ const TABLES: [FigureTable; 4] = [
     },
     FigureTable {
         name: "work queues",
-        columns: &[("hcube", "hcube"), ("NATS", "nats-default"), ("NATS, synced", "nats-sync")],
+        columns: &[("hcube", "hcube"), ("NATS", "nats-default")],
         rows: &[
             ("1 consumer, 1 message a pull", "w10-1"),
             ("8 consumers", "w10-8"),
@@ -108,12 +106,12 @@ const TABLES: [FigureTable; 4] = [
     },
 ];
 
-/// Rows of the comparison in the README, and their columns. Kafka's cold JVM makes its first figures meaningless.
-const HEADLINES: [(&str, &[&str]); 4] = [
-    ("W1 one message in flight, messages/s", &["hcube", "NATS"]),
-    ("W3 batches of 1 KiB messages, MB/s", &["hcube", "NATS", "Kafka"]),
-    ("W7 pause after `kill -9` of the leader, ms", &["hcube", "NATS", "Kafka"]),
-    ("W8 memory of an idle server, MiB", &["hcube", "NATS", "Kafka"]),
+/// Rows of the comparison in the README.
+const HEADLINES: [&str; 4] = [
+    "W1 one message in flight, messages/s",
+    "W3 batches of 1 KiB messages, MB/s",
+    "W7 pause after `kill -9` of the leader, ms",
+    "W8 memory of an idle server, MiB",
 ];
 const HEADLINE_COLUMNS: [&str; 3] = ["hcube", "NATS", "Kafka"];
 
@@ -136,9 +134,9 @@ pub fn update(root: &Path, results: &Results, commit: &str) -> Result<()> {
 }
 
 fn benchmarks(page: &str, results: &Results, commit: &str) -> Result<String> {
-    let mut page = with_table(page, "workloads", |_| Ok(workloads()))?;
+    let mut page = page.to_owned();
     for table in &TABLES {
-        page = with_table(&page, table.name, |old| table.rendered(old, results, commit))?;
+        page = with_table(&page, table.name, |old| Ok(table.rendered(old, results, commit)))?;
     }
     Ok(page)
 }
@@ -176,33 +174,26 @@ fn head(titles: impl IntoIterator<Item = String>) -> String {
     format!("{}|{}\n", row(&titles), "---|".repeat(titles.len()))
 }
 
-/// The definitions of the workloads.
-fn workloads() -> String {
-    let mut text = head(["workload", "definition"].map(str::to_owned));
-    for workload in Workload::ALL {
-        let value = workload.to_possible_value();
-        let help = value.and_then(|value| value.get_help().map(ToString::to_string)).unwrap_or_default();
-        text += &row(&[format!("{workload:?}"), help]);
-    }
-    text
-}
-
 impl FigureTable {
-    fn rendered(&self, old: &str, results: &Results, commit: &str) -> Result<String> {
-        let titles = self.columns.iter().map(|(title, _)| (*title).to_owned());
-        let mut text = head([String::new()].into_iter().chain(titles).chain(["measured at".to_owned()]));
-        let old: Vec<Vec<String>> = old.lines().skip(2).map(cells).collect();
-        for (number_of_row, (title, key)) in self.rows.iter().enumerate() {
-            let figures = self.columns.iter().map(|(_, column)| (self.figure)(results, column, key));
-            let figures: Vec<String> = figures.map(|figure| figure.map(number).unwrap_or_default()).collect();
-            let kept = old.get(number_of_row).filter(|cells| cells.len() == figures.len() + 2);
-            let kept = kept.map_or(vec![String::new(); figures.len() + 1], |cells| cells[1..].to_vec());
-            let is_complete = figures.iter().zip(&kept).all(|(new, old)| !new.is_empty() || old.is_empty())
-                && figures.iter().any(|figure| !figure.is_empty());
-            let rest = if is_complete { [figures, vec![commit.to_owned()]].concat() } else { kept };
-            text += &row(&[vec![(*title).to_owned()], rest].concat());
+    fn rendered(&self, old: &str, results: &Results, commit: &str) -> String {
+        let old: Vec<Vec<String>> = old.lines().map(cells).collect();
+        let old_cell = |line: usize, at: usize| old.get(line).and_then(|cells| cells.get(at)).cloned();
+        let figure = |column, key| (self.figure)(results, column, key);
+        let has_row = |key| self.columns.iter().any(|(_, column)| figure(column, key).is_some());
+        let has_column = |column| self.rows.iter().any(|(_, key)| figure(column, key).is_some());
+        let is_measured = self.rows.iter().all(|(_, key)| has_row(key))
+            && self.columns.iter().all(|(_, column)| has_column(column));
+        let corner = if is_measured { format!("at {commit}") } else { old_cell(0, 0).unwrap_or_default() };
+        let mut text =
+            head([corner].into_iter().chain(self.columns.iter().map(|(title, _)| (*title).to_owned())));
+        for (line, (title, key)) in (2..).zip(self.rows) {
+            let figures = (1..).zip(self.columns).map(|(at, (_, column))| {
+                let cell = if is_measured { figure(column, key).map(number) } else { old_cell(line, at) };
+                cell.unwrap_or_default()
+            });
+            text += &row(&[(*title).to_owned()].into_iter().chain(figures).collect::<Vec<_>>());
         }
-        Ok(text)
+        text
     }
 }
 
@@ -213,11 +204,11 @@ fn headlines(comparison: &str) -> Result<String> {
     let rows: BTreeMap<&str, &Vec<String>> =
         lines.iter().filter_map(|cells| Some((cells.first()?.as_str(), cells))).collect();
     let mut text = head(["", "hcube", "NATS JetStream", "Apache Kafka"].map(str::to_owned));
-    for (title, shown) in HEADLINES {
+    for title in HEADLINES {
         let figures = rows.get(title).with_context(|| format!("the comparison has no row {title}"))?;
         ensure!(figures.len() == titles.len(), "{title}: a row has {} cells", figures.len());
         let figure = |column: &str| {
-            let at = titles.iter().position(|title| title == column).filter(|_| shown.contains(&column));
+            let at = titles.iter().position(|title| title == column);
             at.map(|at| figures[at].clone()).unwrap_or_default()
         };
         let (_workload, title) = title.split_once(' ').unwrap_or_default();
@@ -247,21 +238,22 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_replaced_if_all_of_its_figures_were_measured() {
+    fn a_table_is_replaced_if_all_of_its_rows_and_columns_were_measured() {
         let table = FigureTable {
             name: "t",
             columns: &[("a", "a"), ("b", "b")],
-            rows: &[("one", "w1"), ("two", "w2"), ("three", "w3-1k")],
+            rows: &[("one", "w1"), ("two", "w2")],
             figure: median,
         };
-        let old = "| | a | b | measured at |\n|---|---|---|---|\n| one | 1 | 2 | x |\n| two | 3 | 4 | x |\n| three | 5 | | x |\n";
-        let mut results = Results::default();
-        for (system, metric) in [("a", "w1"), ("b", "w1"), ("a", "w2"), ("a", "w3-1k")] {
-            results.add(system, metric, 1234.0);
-        }
-        let new = table.rendered(old, &results, "y").unwrap();
-        let expected =
-            "| one | 1,234 | 1,234 | y |\n| two | 3 | 4 | x |\n| three | 1,234 | | y |\n".to_owned();
-        assert_eq!(new, head(["", "a", "b", "measured at"].map(str::to_owned)) + &expected);
+        let old = "| at x | a | b |\n|---|---|---|\n| one | 1 | 2 |\n| two | 3 | |\n";
+        let rendered = |measured: &[(&str, &str)]| {
+            let mut results = Results::default();
+            measured.iter().for_each(|(system, metric)| results.add(system, metric, 1234.0));
+            table.rendered(old, &results, "y")
+        };
+        assert_eq!(rendered(&[("a", "w1"), ("b", "w1")]), old);
+        assert_eq!(rendered(&[("a", "w1"), ("a", "w2")]), old);
+        let new = "| at y | a | b |\n|---|---|---|\n| one | 1,234 | 1,234 |\n| two | 1,234 | |\n";
+        assert_eq!(rendered(&[("a", "w1"), ("b", "w1"), ("a", "w2")]), new);
     }
 }

@@ -3,19 +3,17 @@
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail};
-use tokio::task::JoinSet;
 
 use crate::figures::{Figure, Results};
 use crate::machine::other_load::OtherLoad;
 use crate::machine::written::DataDisk;
 use crate::report::print_progress;
 use crate::scale::{Workload, WorkloadScale};
-use crate::system::{Launcher, Mode, ReadClient as _, StartAt, System};
+use crate::system::{Launcher, Mode, System};
+use crate::warm_up;
 use crate::workloads::{
     batched, concurrent, failover, growth, live, many_topics, memory, one_in_flight, read_back,
     topic_with_publisher, work_queue,
@@ -23,10 +21,6 @@ use crate::workloads::{
 
 /// Number of servers in all workloads except W9.
 const PEERS: u16 = 3;
-/// Readers during the warm-up, for systems that can read.
-const WARM_UP_READERS: usize = 4;
-/// Topics in the second half of the warm-up.
-const WARM_UP_TOPICS: usize = 50;
 
 /// What to measure.
 #[derive(Debug, Clone)]
@@ -114,9 +108,7 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
         let (metric, figure) = memory::idle(&system).await?;
         results.add(launcher.name(), metric, figure);
     }
-    let seconds = if launcher.has_jit() { plan.scale.jit_warm_up_s } else { plan.scale.warm_up_s };
-    let readers = if launcher.unsupported(Workload::W5).is_none() { WARM_UP_READERS } else { 0 };
-    wake(&system, seconds, readers, &plan.scale).await.context("before the first workload")?;
+    warm_up::run(launcher, &system).await.context("before the first workload")?;
     for &workload in &plan.workloads {
         if launcher.unsupported(workload).is_some() || matches!(workload, Workload::W8 | Workload::W9) {
             continue;
@@ -153,39 +145,6 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
         }
     }
     Ok(())
-}
-
-/// Warms up JIT compilers and caches before the first workload. The first half publishes to one topic with several
-/// readers, the second half to many topics.
-async fn wake<S: System>(system: &S, seconds: f64, reading: usize, scale: &WorkloadScale) -> Result<()> {
-    let half = WorkloadScale { warm_s: 0.0, measure_s: seconds / 2.0, ..*scale };
-    let publisher = topic_with_publisher(system, "wake", Mode::Shared).await?;
-    let awake = Arc::new(AtomicBool::new(false));
-    let mut readers = JoinSet::new();
-    for _ in 0..reading {
-        let mut reader = system.reader("wake", StartAt::Latest).await?;
-        let awake = Arc::clone(&awake);
-        readers.spawn(async move {
-            while !awake.load(Ordering::Relaxed) {
-                reader.read(&mut |_payload| {}).await?;
-            }
-            anyhow::Ok(())
-        });
-    }
-    concurrent::load::<S>(&publisher, &half).await?;
-    awake.store(true, Ordering::Relaxed);
-    // Abort readers that wait for more messages.
-    readers.abort_all();
-    while let Some(ended) = readers.join_next().await {
-        match ended {
-            Err(error) if error.is_cancelled() => {}
-            ended => ended??,
-        }
-    }
-    let topics: Vec<String> = (0..WARM_UP_TOPICS).map(|number| format!("wake-{number}")).collect();
-    system.create_topics(&topics).await?;
-    let publisher = many_topics::ready(system, &topics).await?;
-    many_topics::load::<S>(&publisher, topics.len(), &half).await.map(|_| ())
 }
 
 async fn measure<S: System>(

@@ -39,10 +39,6 @@ impl Workload {
 pub struct WorkloadScale {
     /// Each round measures every system once.
     pub rounds: u32,
-    /// Warm-up before the first workload, in seconds.
-    pub warm_up_s: f64,
-    /// The same for systems with a JIT compiler.
-    pub jit_warm_up_s: f64,
     /// Warm-up of each measurement, in seconds.
     pub warm_s: f64,
     /// Duration of each measurement, in seconds.
@@ -65,10 +61,8 @@ impl WorkloadScale {
     /// For published results.
     pub const FULL: Self = Self {
         rounds: 3,
-        warm_up_s: 15.0,
-        jit_warm_up_s: 180.0,
-        warm_s: 2.0,
-        measure_s: 6.0,
+        warm_s: 1.5,
+        measure_s: 4.0,
         read_back: 1_000_000,
         live: 50_000,
         live_paced_s: 10.0,
@@ -80,8 +74,6 @@ impl WorkloadScale {
     /// For a run of a few minutes.
     pub const QUICK: Self = Self {
         rounds: 1,
-        warm_up_s: 5.0,
-        jit_warm_up_s: 60.0,
         warm_s: 1.0,
         measure_s: 2.0,
         read_back: 300_000,

@@ -13,6 +13,8 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// Time limit for the end of a killed process.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Part of the names of the compiler threads of a JVM, which the kernel cuts to 15 bytes.
+const COMPILER_THREAD: &str = " CompilerThre";
 
 /// A server process, killed on drop.
 #[derive(Debug)]
@@ -53,10 +55,14 @@ impl ServerProcess {
 
     /// User and system time so far, in seconds.
     pub fn processor_seconds(&self) -> Result<f64> {
-        let text = fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
-        let fields = text.rsplit_once(") ").map(|(_, rest)| rest.split(' ')).context("proc(5)")?;
-        let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-        Ok(ticks / 100.0)
+        seconds_in_stat(&fs::read_to_string(format!("/proc/{}/stat", self.pid))?).context("proc(5)")
+    }
+
+    /// The part of that time which the JIT compilers of a JVM have used. Zero for other programs.
+    fn compiler_seconds(&self) -> f64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid)).into_iter().flatten().flatten();
+        let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+        stats.filter(|stat| stat.contains(COMPILER_THREAD)).filter_map(|stat| seconds_in_stat(&stat)).sum()
     }
 
     /// Sends SIGKILL and waits for the end.
@@ -82,6 +88,13 @@ impl ServerProcess {
     }
 }
 
+/// User and system time in the `stat` file of a process or thread (proc(5)).
+fn seconds_in_stat(stat: &str) -> Option<f64> {
+    let fields = stat.rsplit_once(") ")?.1.split(' ');
+    let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
+    Some(ticks / 100.0)
+}
+
 impl Drop for ServerProcess {
     fn drop(&mut self) {
         let _ = self.kill();
@@ -101,6 +114,12 @@ impl Servers {
     /// CPU time of all servers so far, in seconds.
     pub fn processor_seconds(&self) -> Result<f64> {
         self.0.iter().map(ServerProcess::processor_seconds).sum()
+    }
+
+    /// CPU time of their JIT compilers so far, in seconds.
+    #[must_use]
+    pub fn compiler_seconds(&self) -> f64 {
+        self.0.iter().map(ServerProcess::compiler_seconds).sum()
     }
 
     /// Fails with the end of the log if a server has ended.

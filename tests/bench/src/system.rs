@@ -57,11 +57,6 @@ pub trait Launcher: Send + Sync {
         None
     }
 
-    /// Whether the servers have a JIT compiler and need a longer warm-up.
-    fn has_jit(&self) -> bool {
-        false
-    }
-
     /// Starts servers with their data in `dir`. They may not be ready yet.
     fn launch(&self, dir: &Path, peers: u16) -> impl Future<Output = Result<Self::System>> + Send;
 }

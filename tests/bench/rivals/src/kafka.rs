@@ -107,10 +107,6 @@ impl Launcher for Kafka {
         ]
     }
 
-    fn has_jit(&self) -> bool {
-        true
-    }
-
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
         (workload == Workload::W10)
             .then_some("work queues need share groups, which librdkafka does not support")

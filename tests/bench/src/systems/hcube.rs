@@ -20,25 +20,28 @@ use crate::system::{
 /// Messages in flight for maximum throughput. The producer's buffer limits their bytes.
 const WINDOW: usize = 1 << 16;
 
-/// The columns `hcube` and `hcube-tls`.
+/// The columns `hcube`, `hcube-tls` and `hcube-baseline`.
 #[derive(Debug)]
-pub struct Hcube(pub LocalLauncher);
+pub struct Hcube {
+    pub name: &'static str,
+    pub launcher: LocalLauncher,
+}
 
 impl Launcher for Hcube {
     type System = HcubeSystem;
 
     fn name(&self) -> &'static str {
-        if self.0.tls { "hcube-tls" } else { "hcube" }
+        self.name
     }
 
     fn settings(&self) -> Vec<(String, String)> {
         vec![
-            ("version".into(), self.0.version()),
+            ("version".into(), self.launcher.version()),
             (
                 "servers".into(),
                 format!(
                     "`hcube local up{}`, defaults: three replicas, acknowledged when synced on two",
-                    if self.0.tls { " --tls" } else { "" }
+                    if self.launcher.tls { " --tls" } else { "" }
                 ),
             ),
             ("publishing".into(), "`Producer`, defaults; without a timer".into()),
@@ -49,11 +52,11 @@ impl Launcher for Hcube {
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
         let is_compared =
             matches!(workload, Workload::W1 | Workload::W2 | Workload::W3 | Workload::W5 | Workload::W6);
-        (self.0.tls && !is_compared).then_some("TLS is measured for the rates of messages only")
+        (self.launcher.tls && !is_compared).then_some("TLS is measured for the rates of messages only")
     }
 
     async fn launch(&self, dir: &Path, peers: u16) -> Result<HcubeSystem> {
-        Ok(HcubeSystem { hypercube: self.0.start(dir, peers).await? })
+        Ok(HcubeSystem { hypercube: self.launcher.start(dir, peers).await? })
     }
 }
 
