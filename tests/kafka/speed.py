@@ -1,4 +1,4 @@
-"""Benchmarks of three peers and three brokers with the same clients, in turns. Prints the tables of docs/benchmarks.md."""
+"""Benchmarks of three peers and three brokers with the same clients, in turns. Prints the figures of docs/benchmarks.md."""
 
 import os
 import re
