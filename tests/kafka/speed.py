@@ -14,7 +14,17 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from clusters import BROKER, TOOLS, Cluster, eventually, hcube, java, kafka, run, running
+from clusters import (
+    BROKER,
+    TOOLS,
+    Cluster,
+    eventually,
+    hcube,
+    java,
+    kafka,
+    run,
+    running,
+)
 
 ROUNDS = 3
 MEMBERS = 20
