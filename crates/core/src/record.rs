@@ -351,7 +351,12 @@ impl Batch {
     /// # Errors
     /// [`BatchError::Record`] for the first invalid record.
     pub fn records(&self) -> Result<Vec<Record>, BatchError> {
-        self.each_record().collect()
+        // `collect` cannot know the length of results, and would grow its vector.
+        let mut records = Vec::with_capacity(self.records_count() as usize);
+        for record in self.each_record() {
+            records.push(record?);
+        }
+        Ok(records)
     }
 
     /// Decodes the records one by one. They share memory with the batch. Ignore all items after an error.
@@ -476,13 +481,14 @@ enum EncodedRecords {
 }
 
 impl EncodedRecords {
+    #[inline]
     fn read(&mut self, index: u32) -> Result<Record, BatchError> {
-        let record = match self {
-            Self::Plain(reader) => read_record(reader),
-            Self::Kafka(Ok(payload)) => kafka::read_record(payload),
-            Self::Kafka(Err(error)) => return Err(error.clone().into()),
-        };
-        record.map_err(|source| BatchError::Record { index, source })
+        let invalid = |source| BatchError::Record { index, source };
+        match self {
+            Self::Plain(reader) => read_record(reader).map_err(invalid),
+            Self::Kafka(Ok(payload)) => kafka::read_record(payload).map_err(invalid),
+            Self::Kafka(Err(error)) => Err(error.clone().into()),
+        }
     }
 }
 
