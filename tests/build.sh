@@ -41,13 +41,21 @@ if [[ $profile == dev ]]; then
 fi
 readonly programs_dir=$CARGO_TARGET_DIR/$profile_dir
 
-# build_programs [NAME...]: the programs that people run, and further ones by name, in $programs_dir. Sets HCUBE_BIN to the
-# command `hcube`.
+# The packages that people run. Selecting others too would enable features that only tests may have. `cargo install` builds
+# their dependencies with the same features. tests/tests/tidy/builds.rs checks both.
+readonly shipped=(--package=hcube-cli --package=hcube-node --package=hcube-operator)
+
+# build_programs: builds the programs that people run into $programs_dir. Sets HCUBE_BIN to the command `hcube`.
 build_programs() {
     claim_target_dir
-    local names=(hcube hcube-node hcube-operator "$@")
-    cargo build "${locked[@]}" --profile "$profile" "${names[@]/#/--bin=}" >&2
+    cargo build "${locked[@]}" --profile "$profile" "${shipped[@]}" --bins >&2
     export HCUBE_BIN=$programs_dir/hcube
+}
+
+# build_beside_programs PACKAGE NAME: like build_programs, and also builds the program NAME of another package.
+build_beside_programs() {
+    build_programs
+    cargo build "${locked[@]}" --profile "$profile" "${shipped[@]}" --package "$1" --bin "$2" >&2
 }
 
 # hcube_version: the version in the workspace's Cargo.toml.

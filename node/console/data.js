@@ -27,7 +27,7 @@ export const topics = new Poll(async () => {
   return all;
 }, 2);
 
-/** Peers that were built without Kafka's protocol do not have these groups. */
+/** Peers of the first release do not have these groups. */
 let hasKafkaGroups = true;
 
 /** The consumer groups of Kafka clients, in the form of the others. @returns {Promise<Group[]>} */

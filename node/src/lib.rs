@@ -17,10 +17,6 @@ mod engine;
 mod handle;
 pub mod http;
 mod inbox;
-#[cfg(feature = "kafka")]
-mod kafka;
-#[cfg(not(feature = "kafka"))]
-#[path = "kafka_absent.rs"]
 mod kafka;
 mod links;
 mod memory_limit;
@@ -28,7 +24,6 @@ mod metrics;
 mod node;
 mod own_addresses;
 pub mod run;
-#[cfg_attr(not(feature = "kafka"), allow(dead_code, reason = "functions that only Kafka's protocol needs"))]
 mod service;
 mod waiting;
 

@@ -51,10 +51,6 @@ pub struct Metrics {
     pub(crate) http: HttpMetrics,
     pub(crate) auth: AuthMetrics,
     pub(crate) consumer_groups: GroupMetrics,
-    #[cfg_attr(
-        not(feature = "kafka"),
-        allow(dead_code, reason = "only coordinators of Kafka's groups update them")
-    )]
     pub(crate) kafka_groups: KafkaGroupMetrics,
     requests: Family<RequestLabels, Counter>,
     request_seconds: Family<KindLabel, Histogram, fn() -> Histogram>,

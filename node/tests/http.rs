@@ -18,13 +18,10 @@ mod deleted;
 mod groups;
 #[path = "http/harness.rs"]
 mod harness;
-#[cfg(feature = "kafka")]
 #[path = "http/kafka.rs"]
 mod kafka;
-#[cfg(feature = "kafka")]
 #[path = "http/kafka_log.rs"]
 mod kafka_log;
-#[cfg(feature = "kafka")]
 #[path = "http/kafka_refusals.rs"]
 mod kafka_refusals;
 #[path = "http/limits.rs"]

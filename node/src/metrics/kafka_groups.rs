@@ -39,10 +39,6 @@ impl KafkaGroupMetrics {
     }
 
     /// Replaces the values of all groups.
-    #[cfg_attr(
-        not(feature = "kafka"),
-        allow(dead_code, reason = "only coordinators of Kafka's groups call it")
-    )]
     pub fn update(&self, groups: Vec<KafkaGroupDescription>) {
         let all = [&self.lag, &self.lag_seconds, &self.members, &self.position];
         all.into_iter().for_each(KafkaGroupGauge::clear);

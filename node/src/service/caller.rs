@@ -361,7 +361,6 @@ impl Caller {
     ///
     /// # Errors
     /// `invalid-name`; `forbidden` for other clients than those with a static token.
-    #[cfg(feature = "kafka")]
     pub fn watched_name(&self, namespace: &str, name: &Name) -> Result<Name, Problem> {
         let is_namespace = namespace.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
         let may_watch = match &self.sender {

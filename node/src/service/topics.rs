@@ -138,7 +138,6 @@ impl BrokerClient {
     ///
     /// # Errors
     /// Those of [`Self::fetch_topic`]; `not-ready` if this peer is behind.
-    #[cfg(feature = "kafka")]
     pub async fn annotated_topic(
         &self,
         name: &Name,
@@ -158,7 +157,6 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `forbidden`, `unknown-topic`, `limit-reached`; `invalid-argument` if the feature level has no annotations.
-    #[cfg(feature = "kafka")]
     pub async fn annotate_topic(
         &self,
         name: &Name,

@@ -1,7 +1,6 @@
 //! The server matches the OpenAPI documents.
 
 use hcube_api::openapi::{Endpoint, Operation, Port, document, endpoints};
-use hcube_api::paths;
 use hcube_api::stream::PROTOCOL;
 use reqwest::Method;
 
@@ -34,10 +33,6 @@ async fn every_endpoint_is_served_as_documented() {
     };
     rows.sort_by_key(|endpoint| (endpoint.method == Method::DELETE, order(endpoint)));
     for endpoint in &rows {
-        if endpoint.path.starts_with(paths::KAFKA_GROUP) && cfg!(not(feature = "kafka")) {
-            continue;
-        }
-        #[cfg(feature = "kafka")]
         if endpoint.operation == Operation::DescribeKafkaGroup {
             // Only Kafka clients create these groups.
             crate::kafka::commit(&cube, "t", "g", 0).await;
