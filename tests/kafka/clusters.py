@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 TOOLS = Path(os.environ["KAFKA_TOOLS"])
-HCUBE = os.environ["HCUBE_BIN"]
+HCUBE = os.environ.get("HCUBE_BIN", "hcube")
 # For JVMs that end before their optimizing compiler would pay off.
 SHORT_LIVED = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 # The options of Kafka's own start script.

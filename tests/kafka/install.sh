@@ -20,7 +20,7 @@ install_kafka_tools() {
         python3 -m pip install --quiet --target "$KAFKA_TOOLS/python" confluent-kafka==2.16.2
         printf '%s\n' "$key" >"$KAFKA_TOOLS/key"
     fi
-    javac -Xlint:all,-path -Werror -proc:none -cp "$KAFKA_TOOLS/tools/*" -d "$KAFKA_TOOLS/classes" tests/kafka/{.,members}/*.java
+    javac -Xlint:all,-path -Werror -proc:none -cp "$KAFKA_TOOLS/tools/*" -d "$KAFKA_TOOLS/classes" tests/kafka/{.,members,numbered}/*.java
     go -C tests/kafka build -buildvcs=false -o "$KAFKA_TOOLS/bin/" ./...
     cc -O2 -Wall -Wextra -Werror -o "$KAFKA_TOOLS/bin/producer" tests/kafka/producer.c -lrdkafka
 }

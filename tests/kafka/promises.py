@@ -1,0 +1,93 @@
+"""Compares the history of a producer with what its topic stores."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+
+from history import Fault, History, Message, Stored
+
+# Faults and changes of the leader explain an inversion that is at most this far away.
+CONTEXT_SECONDS = 2
+
+
+@dataclass(frozen=True)
+class Finding:
+    kind: str
+    detail: str
+    is_violation: bool = True
+
+
+def describe(message: Message) -> str:
+    text = f"message {message.number} of partition {message.partition}, sent at {message.sent_at:.3f} s"
+    if message.finished_at is None:
+        return f"{text}, without an outcome"
+    outcome = f"failed ({message.error})" if message.offset is None else f"acknowledged with offset {message.offset}"
+    return f"{text}, {outcome} at {message.finished_at:.3f} s"
+
+
+def check_outcomes(history: History) -> Iterator[Finding]:
+    if history.failure:
+        yield Finding("producer failed", history.failure)
+        return
+    for message in history.messages:
+        if message.finished_at is None:
+            yield Finding("no outcome", describe(message))
+        elif message.offset is None and history.is_idempotent:
+            yield Finding("failed despite idempotence", describe(message))
+
+
+def check_storage(history: History, stored: list[Stored]) -> Iterator[Finding]:
+    places = defaultdict(list)
+    for record in stored:
+        places[record.number].append((record.partition, record.offset))
+    for message in history.messages:
+        found = places[message.number]
+        if len(found) > 1:
+            yield Finding("doubled", f"{describe(message)}, is at the partitions and offsets {found}")
+        elif message.offset is not None and not found:
+            yield Finding("lost", describe(message))
+        elif message.offset is not None and found != [(message.partition, message.offset)]:
+            yield Finding("misplaced", f"{describe(message)}, is at the partition and offset {found[0]}")
+
+
+def inversions(records: list[Stored]) -> set[tuple[Stored, Stored]]:
+    """Neighbours in a partition, of which the first was sent later."""
+    neighbours = pairwise(sorted(records, key=lambda record: (record.partition, record.offset)))
+    return {(first, second) for first, second in neighbours if first.partition == second.partition and first.number > second.number}
+
+
+def explain(history: History, faults: list[Fault], first: Stored, second: Stored) -> str:
+    earlier = history.messages[second.number]
+    later = history.messages[first.number]
+    begin = earlier.sent_at - CONTEXT_SECONDS
+    end = max(later.sent_at, later.finished_at or 0, earlier.finished_at or 0)
+    changes = [change for change in history.leaders if change.partition == first.partition and change.at <= end]
+    changes = [change for change in changes if change.at < begin][-1:] + [change for change in changes if change.at >= begin]
+    near = [fault for fault in faults if fault.began_at <= end and fault.ended_at >= begin]
+    between = history.messages[earlier.number + 1 : later.number]
+    errors = Counter(message.error for message in between if message.partition == first.partition and message.error)
+    lines = [
+        f"offset {first.offset} has {describe(later)}",
+        f"offset {second.offset} has {describe(earlier)}",
+        "leader for the client: " + ", ".join(f"broker {change.broker} from {change.at:.3f} s" for change in changes),
+        f"errors of the messages in between: {dict(errors) or 'none'}",
+        *(f"{fault.title} from {fault.began_at:.2f} to {fault.ended_at:.2f} s" for fault in near),
+    ]
+    return "\n      ".join(lines)
+
+
+def check_order(history: History, stored: list[Stored], faults: list[Fault]) -> Iterator[Finding]:
+    acknowledged = inversions([record for record in stored if history.messages[record.number].offset is not None])
+    for pair in sorted(acknowledged | inversions(stored), key=lambda pair: pair[1].number):
+        detail = explain(history, faults, *pair)
+        if pair in acknowledged:
+            yield Finding("inversion of acknowledged messages", detail)
+        else:
+            # On Kafka too, a request on a connection that the client has closed may be stored late.
+            yield Finding("inversion with an unacknowledged message", detail, is_violation=history.is_idempotent)
+
+
+def check(history: History, topic: list[Stored], faults: list[Fault]) -> list[Finding]:
+    stored = [record for record in topic if record.producer == history.producer]
+    return [*check_outcomes(history), *check_storage(history, stored), *check_order(history, stored, faults)]
