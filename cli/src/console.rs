@@ -36,7 +36,7 @@ pub async fn run(args: ConsoleArgs, connection: &Connection, output: &Output) ->
     output.info("the console is open until you press Ctrl-C");
     open(&proxy.first_url(&fragment));
     tokio::select! {
-        served = proxy.serve() => served.context("cannot serve the console"),
+        served = proxy.serve() => served,
         () = signals::interrupted() => Ok(()),
     }
 }

@@ -74,8 +74,8 @@ fn documented_commands_create_grow_shrink_repair_and_move_a_hypercube() {
                 servers.set_names((1..=3).map(|other| (other, address(u8::from(other <= number), other))));
             }
             let output = servers.run(number, &line.replace("TOKEN", &invitation)).ok();
-            if let Some((_, printed)) = output.split_once("--invitation ") {
-                invitation = printed.trim().to_owned();
+            if let Some((_, printed)) = output.split_once("HCUBE_INVITATION=") {
+                invitation = printed.split(' ').next().unwrap_or_default().to_owned();
             }
         }
         if line.contains("server join") {
@@ -106,7 +106,7 @@ fn servers_without_names_can_change_their_addresses() {
     let Some(servers) = require(TestServers::with_hcube(3)) else { return };
     servers.set_names([]);
     let join = create(&servers);
-    assert!(join.contains("join 10.0.0.1 "), "{join}");
+    assert!(join.ends_with("join 10.0.0.1"), "{join}");
     for number in 2..=3 {
         let _ = servers.run(number, &join).ok();
     }
@@ -208,13 +208,20 @@ fn mistakes_are_refused_and_repeated_commands_continue() {
     fails(1, "hcube server init --data-dir /proc/hcube", "/proc/hcube");
     let first = servers.run(1, "hcube server init").ok();
     let again = servers.run(1, "hcube server init").ok();
-    assert!(first != again && again.starts_with("hcube server join server1 --invitation "), "{again}");
+    assert!(first != again && again.starts_with("HCUBE_INVITATION="), "{again}");
+    assert!(again.trim().ends_with(" hcube server join server1"), "the arguments have no secret: {again}");
     let first = first.trim();
     // Another hypercube, an unknown invitation, an expired one, a typing error, and this server.
     let short = servers.run(1, "hcube server invite --expires 1s").ok();
     std::thread::sleep(seconds(2));
     fails(2, &short, "expired");
-    fails(2, &first[..first.len() - 1], "incomplete");
+    // The invitation also works as an option.
+    let invitation = first.split(['=', ' ']).nth(1).expect("the command begins with the variable");
+    fails(
+        2,
+        &format!("hcube server join server1 --invitation {}", &invitation[..invitation.len() - 1]),
+        "incomplete",
+    );
     fails(2, &first.replace("join server1", "join server9"), "resolve server9");
     fails(2, &first.replace("join server1", "join server2"), "server2 is this server");
     fails(2, "hcube server leave", "hcube server init");

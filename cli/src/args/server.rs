@@ -113,7 +113,7 @@ pub struct JoinArgs {
     #[arg(value_name = "ADDRESS")]
     pub member: String,
     /// Invitation that `hcube server init` or `hcube server invite` printed there; not needed if the files in /etc/hcube have
-    /// been copied to this server
+    /// been copied to this server. Prefer the variable, because other accounts can see arguments
     #[arg(long, value_name = "TOKEN", env = "HCUBE_INVITATION", hide_env_values = true)]
     pub invitation: Option<String>,
     #[command(flatten)]
@@ -129,7 +129,8 @@ pub struct ReplaceArgs {
     /// Server to replace: its host name, IP address or label [default: the one with the address of this server]
     #[arg(long, value_name = "SERVER")]
     pub lost: Option<String>,
-    /// Invitation that `hcube server invite` printed on another server; not needed if /etc/hcube still has its files
+    /// Invitation that `hcube server invite` printed on another server; not needed if /etc/hcube still has its files.
+    /// Prefer the variable, because other accounts can see arguments
     #[arg(long, value_name = "TOKEN", env = "HCUBE_INVITATION", hide_env_values = true)]
     pub invitation: Option<String>,
     #[command(flatten)]

@@ -3,11 +3,10 @@
 //! Other users and web pages on this machine could send requests too. They do not know the secret in the path, which every
 //! request needs.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -18,6 +17,7 @@ use hcube_api::error::MEDIA_TYPE;
 use hcube_api::{Code, Problem};
 use hcube_client::{Client, Error};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 
 /// Bytes of a request's body at most. The largest one publishes a batch.
 const BODY_BYTES_MAX: usize = 9 << 20;
@@ -42,6 +42,8 @@ struct ProxyState {
     /// Opens the console once. Other users can see the arguments of a browser, so these have no lasting secret.
     ticket: String,
     is_ticket_used: AtomicBool,
+    /// Notified at the second use of the ticket. One of its two users may be another account.
+    ticket_reused: Notify,
 }
 
 impl ConsoleProxy {
@@ -50,7 +52,9 @@ impl ConsoleProxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("cannot listen on a local port")?;
         let address = format!("http://{}", listener.local_addr()?);
         let [secret, ticket] = [(); 2].map(|()| format!("{:032x}", rand::random::<u128>()));
-        let state = Arc::new(ProxyState { client, secret, ticket, is_ticket_used: AtomicBool::new(false) });
+        let is_ticket_used = AtomicBool::new(false);
+        let state =
+            Arc::new(ProxyState { client, secret, ticket, is_ticket_used, ticket_reused: Notify::new() });
         Ok(Self { listener, address, state })
     }
 
@@ -64,24 +68,32 @@ impl ConsoleProxy {
         format!("{}/{}{fragment}", self.address, self.state.ticket)
     }
 
-    /// Serves until the listener fails.
-    pub async fn serve(self) -> io::Result<()> {
-        let state = self.state;
+    /// Serves until the listener fails, or the ticket is used again. The command has to end then.
+    pub async fn serve(self) -> anyhow::Result<()> {
+        let state = Arc::clone(&self.state);
         let serve = move |request: Request| {
             let state = Arc::clone(&state);
             async move { state.respond(request).await }
         };
-        axum::serve(self.listener, Router::new().fallback(serve)).await
+        tokio::select! {
+            served = axum::serve(self.listener, Router::new().fallback(serve)) => served.context("cannot serve the console"),
+            () = self.state.ticket_reused.notified() => bail!(
+                "the console was closed, because its address for the browser was opened twice. Another account of this machine \
+                 may have used your rights meanwhile: check the audit log. To keep the address out of the browser's arguments, \
+                 run the command without DISPLAY and WAYLAND_DISPLAY, and open the printed address yourself"
+            ),
+        }
     }
 }
 
 impl ProxyState {
     async fn respond(&self, request: Request) -> Response {
         let path = request.uri().path();
-        if path.strip_prefix('/') == Some(self.ticket.as_str())
-            && !self.is_ticket_used.swap(true, Ordering::Relaxed)
-        {
-            return redirect(&format!("/{}/console/", self.secret));
+        if path.strip_prefix('/') == Some(self.ticket.as_str()) {
+            if !self.is_ticket_used.swap(true, Ordering::Relaxed) {
+                return redirect(&format!("/{}/console/", self.secret));
+            }
+            self.ticket_reused.notify_one();
         }
         match target(request.uri(), &self.secret) {
             Some(target) => {
@@ -145,6 +157,28 @@ fn refuse(problem: &Problem) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_second_use_of_the_ticket_ends_the_console() {
+        hcube_tls::install_provider();
+        // No request of this test reaches a peer.
+        let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client =
+            Client::builder([hcube_client::parse_endpoint(&peer.local_addr().unwrap().to_string()).unwrap()]);
+        let client = client.build().unwrap();
+        let proxy = ConsoleProxy::bind(client).await.unwrap();
+        let (first, url) = (proxy.first_url(""), proxy.url(""));
+        let served = tokio::spawn(proxy.serve());
+        let browser = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
+        let browser = browser.build().unwrap();
+        let opened = browser.get(&first).send().await.unwrap();
+        assert!(url.ends_with(opened.headers()[header::LOCATION].to_str().unwrap()));
+        assert_eq!(browser.get(format!("{first}0")).send().await.unwrap().status(), StatusCode::NOT_FOUND);
+        assert!(!served.is_finished(), "a wrong ticket ends nothing");
+        assert_eq!(browser.get(&first).send().await.unwrap().status(), StatusCode::NOT_FOUND);
+        let ended = tokio::time::timeout(std::time::Duration::from_secs(30), served).await;
+        assert!(ended.unwrap().unwrap().is_err());
+    }
 
     #[test]
     fn only_paths_with_the_secret_are_passed_on() {

@@ -52,7 +52,8 @@ pub async fn print(peer: &OwnPeer, args: InvitationArgs, output: &Output) -> any
     let member = member.context("this server is not a member of the hypercube yet")?;
     let address = ServerAddress::parse(&member.client_address)?.to_string();
     let text = invitation.encode()?;
-    let command = format!("hcube server join {address} --invitation {text}");
+    // All accounts of a machine can see the arguments of a command, but not its environment.
+    let command = format!("HCUBE_INVITATION={text} hcube server join {address}");
     if output.is_json() {
         return output.json(&Invited {
             address: &address,
@@ -62,7 +63,7 @@ pub async fn print(peer: &OwnPeer, args: InvitationArgs, output: &Output) -> any
         });
     }
     output.info(format_args!(
-        "to add a server, install hcube there and run this command as root. It contains a secret, and works for {}:\n",
+        "to add a server, install hcube there and run this command in a shell of root. It contains a secret, and works for {}:\n",
         duration_text(args.expires.as_secs())
     ));
     output.line(command.as_bytes())

@@ -155,8 +155,8 @@ async fn give_place(
     if members.members.len() <= usize::from(replication).max(REPLICATED_SERVERS_MIN) {
         bail!(
             "only {name}, the server with the highest label, can leave a hypercube of {} servers. To take this one out, put a \
-             new server in its place: stop the service here (`systemctl stop hcube`), and run `hcube server replace {name} \
-             --lost {own_name} --invitation TOKEN` there, with an invitation from `hcube server invite` on {name}",
+             new server in its place: stop the service here (`systemctl stop hcube`), and run `HCUBE_INVITATION=TOKEN hcube \
+             server replace {name} --lost {own_name}` there, with an invitation from `hcube server invite` on {name}",
             members.members.len()
         );
     }
