@@ -102,6 +102,11 @@ impl Authenticator {
         let refreshed = tokio::spawn(async move { keys.refresh(issuer).await }).await;
         if refreshed.is_ok() { self.authenticate(bearer, access, now) } else { first }
     }
+
+    /// Whether the last attempt to fetch the keys of an issuer has failed.
+    pub async fn lacks_an_issuer(&self) -> bool {
+        self.keys.has_failures().await
+    }
 }
 
 fn static_token(bearer: &[u8], access: &Access, now: SystemTime) -> Result<Authenticated, AuthError> {

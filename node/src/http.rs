@@ -45,6 +45,7 @@ use host::Hosts;
 use listen::Listener;
 use tls::HttpTls;
 
+pub use crate::service::shared_hosts::SharedHost;
 pub use crate::service::{AccessConfig, Config};
 
 /// How long a graceful shutdown waits for requests in flight.
@@ -90,7 +91,8 @@ impl Server {
         let (client, admin) = (bind(client)?, bind(admin)?);
         let (client_address, admin_address) = (client.local_addr()?, admin.local_addr()?);
         let phases = watch::Sender::new(Phase::Serving);
-        let hosts = Hosts::new(config.hosts.iter().chain(&config.shared_hosts).map(String::as_str));
+        let shared = config.shared_hosts.iter().chain(&config.announced_address).map(SharedHost::host);
+        let hosts = Hosts::new(config.hosts.iter().map(String::as_str).chain(shared));
         let tls = match &node.config().tls_dir {
             Some(dir) => Some(HttpTls::load(dir, &node, &config.access, &hosts).map_err(io::Error::other)?),
             None => None,

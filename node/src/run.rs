@@ -80,10 +80,14 @@ pub struct Args {
     /// Additional host names to accept in HTTP requests
     #[arg(long, env = "HCUBE_HOSTS", value_name = "HOST", value_delimiter = ',')]
     pub host: Vec<String>,
-    /// Host names that stand for all peers together, such as that of a load balancer. Kafka clients that call one do not
-    /// connect to any other address
-    #[arg(long, env = "HCUBE_SHARED_HOSTS", value_name = "HOST", value_delimiter = ',')]
-    pub shared_host: Vec<String>,
+    /// Host names and IP addresses that stand for all peers together, such as that of a load balancer, with a port if it is
+    /// not that of this peer. Kafka clients that call one do not connect to any other address. With an IP address in the list,
+    /// all Kafka clients that call any IP address get that one
+    #[arg(long, env = "HCUBE_SHARED_HOSTS", value_name = "HOST[:PORT]", value_delimiter = ',')]
+    pub shared_host: Vec<http::SharedHost>,
+    /// Address that Kafka clients get instead of the shared host that they have called
+    #[arg(long, env = "HCUBE_ANNOUNCED_ADDRESS", value_name = "HOST:PORT")]
+    pub announced_address: Option<http::SharedHost>,
     /// Partitions of a topic that a Kafka client creates without a number, as `num.partitions` of Kafka
     #[arg(long, env = "HCUBE_KAFKA_PARTITIONS", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::PARTITIONS_MAX)))]
     pub kafka_partitions: u16,
@@ -136,9 +140,14 @@ impl Args {
             namespace: self.home_namespace.clone(),
             issuers: trusted_issuers(self.audience.as_deref(), self.issuers.as_deref())?,
         };
-        let (hosts, shared_hosts) = (self.host.clone(), self.shared_host.clone());
-        let kafka_partitions = self.kafka_partitions;
-        let http = http::Config { hosts, shared_hosts, access, kafka_partitions, ..http::Config::default() };
+        let http = http::Config {
+            hosts: self.host.clone(),
+            shared_hosts: self.shared_host.clone(),
+            announced_address: self.announced_address.clone().filter(|address| !address.host().is_empty()),
+            access,
+            kafka_partitions: self.kafka_partitions,
+            ..http::Config::default()
+        };
         Ok(match memory_limit::read() {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
             None => (config, http),

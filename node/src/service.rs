@@ -8,6 +8,7 @@ pub(crate) mod broker;
 pub(crate) mod caller;
 pub(crate) mod cluster_view;
 pub(crate) mod connection;
+pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod feed;
 pub(crate) mod groups;
@@ -20,6 +21,7 @@ pub(crate) mod rates;
 pub(crate) mod read_cache;
 pub(crate) mod reader;
 pub(crate) mod ready;
+pub(crate) mod shared_hosts;
 pub(crate) mod subscription;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -44,6 +46,7 @@ use phase::Phase;
 use plan_cache::PlanCache;
 use read_cache::ReadCache;
 use ready::Readiness;
+use shared_hosts::SharedHost;
 use whole_view::WholeViewCache;
 
 /// Memory of an idle connection with TLS.
@@ -62,7 +65,9 @@ pub struct Config {
     /// `localhost` are always accepted.
     pub hosts: Vec<String>,
     /// Such values that stand for all peers together, as behind a load balancer.
-    pub shared_hosts: Vec<String>,
+    pub shared_hosts: Vec<SharedHost>,
+    /// The address that Kafka clients get instead of the shared host that they have called.
+    pub announced_address: Option<SharedHost>,
     /// Who may use this peer. Only with TLS, see [`crate::Config::tls_dir`]. Without TLS, any client may do anything.
     pub access: AccessConfig,
     /// Open connections.
@@ -93,6 +98,7 @@ impl Default for Config {
         Self {
             hosts: Vec::new(),
             shared_hosts: Vec::new(),
+            announced_address: None,
             access: AccessConfig::default(),
             connections_max: 10_000,
             requests_max: 8_000,

@@ -14,12 +14,16 @@ mod console;
 mod contract;
 #[path = "http/deleted.rs"]
 mod deleted;
+#[path = "http/endings.rs"]
+mod endings;
 #[path = "http/groups.rs"]
 mod groups;
 #[path = "http/harness.rs"]
 mod harness;
 #[path = "http/kafka.rs"]
 mod kafka;
+#[path = "http/kafka_connections.rs"]
+mod kafka_connections;
 #[path = "http/kafka_log.rs"]
 mod kafka_log;
 #[path = "http/kafka_refusals.rs"]

@@ -103,6 +103,16 @@ impl KeyStore {
         }
     }
 
+    /// Whether the last fetch of an issuer has failed. Waits for fetches in progress.
+    pub async fn has_failures(&self) -> bool {
+        for attempts in &self.attempts {
+            if attempts.lock().await.failures > 0 {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Replaces the keys of an issuer.
     async fn accept(&self, label: &str, mut new: PublishedKeys) {
         let mut published = self.published.lock().await;

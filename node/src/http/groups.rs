@@ -10,13 +10,13 @@ use hcube_api::{Code, Problem, json};
 use hcube_broker::Request;
 use hcube_broker::command::GroupChange;
 use hcube_core::meta::Topic;
-use hcube_core::topic::Name;
+use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
 
 use super::body::Response;
 use super::response;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::error::unknown_topic;
 use crate::service::groups::{GroupClient, put_settings};
 use crate::service::reader::partitions::resolve_offsets;
@@ -68,8 +68,10 @@ pub(super) async fn describe(broker: &BrokerClient, names: &[Name]) -> Result<Re
 
 /// `GET /v1/topics/{topic}/groups`
 pub(super) async fn list(broker: &BrokerClient, topic: &Name) -> Result<Response, Problem> {
+    // Commands list the groups of all topics that they see, and they see the topic of Kafka's groups.
+    let access = if topic.as_str() == KAFKA_GROUPS { TopicAccess::Describe } else { SUBSCRIBE };
     // A group may have been created through another peer a moment ago.
-    let topic = broker.fetch_topic(topic, SUBSCRIBE).await?;
+    let topic = broker.fetch_topic(topic, access).await?;
     let mut groups = Vec::new();
     let mut path = vec![broker.view().status.vertex];
     for group in &topic.groups {

@@ -1,7 +1,7 @@
 //! Accepts and serves the connections of one port.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -29,12 +29,14 @@ use super::body::Http2Body;
 use super::context::{CloseConnection, ConnectionContext};
 use super::socket::{ClientSocket, ReplayStream, WRITE_TIMEOUT};
 use super::{AppState, response};
+use crate::Node;
 use crate::kafka::KafkaConnection;
 use crate::service::admission::{ClientConnection, Senders};
 use crate::service::connection::{ConnectionState, SharedAddress};
 use crate::service::error::overloaded;
 use crate::service::limits::PortLimits;
 use crate::service::phase::{Phase, closed};
+use crate::service::shared_hosts::Arrival;
 
 /// The first bytes of an HTTP/2 connection with prior knowledge (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -246,16 +248,28 @@ async fn serve_connection(
 
 /// The address that a client has called, if it stands for all peers together.
 fn shared_address(app: &AppState, socket: &ClientSocket) -> Option<SharedAddress> {
-    let (called, port) = socket.called()?;
-    let is_shared = |host: &String| host.trim().eq_ignore_ascii_case(called);
-    let tls = app.tls.as_ref().filter(|_| app.service.config.shared_hosts.iter().any(is_shared))?;
-    match tls.client_config() {
-        Ok(tls) => Some(SharedAddress { host: called.to_owned(), port, tls: Arc::new(tls) }),
+    let (server_name, local) = socket.called()?;
+    let is_forwarded = local.ip().to_canonical().is_loopback() && !has_loopback_address(&app.service.node);
+    let config = &app.service.config;
+    let (host, port) = Arrival { server_name, local, is_forwarded }
+        .shared_address(&config.shared_hosts, config.announced_address.as_ref())?;
+    match app.tls.as_ref()?.client_config() {
+        Ok(tls) => Some(SharedAddress { host, port, tls: Arc::new(tls) }),
         Err(error) => {
-            tracing::warn!(%error, "a Kafka client cannot use the address {called} for all peers");
+            tracing::warn!(%error, "a Kafka client cannot use the address {host} for all peers");
             None
         }
     }
+}
+
+/// Whether the member list has a loopback address for the clients of this peer.
+fn has_loopback_address(node: &Node) -> bool {
+    node.handle().is_some_and(|handle| {
+        let meta = handle.meta();
+        let address = meta.members.get(&handle.node()).map_or("", |member| &member.client_address);
+        address.starts_with("localhost:")
+            || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+    })
 }
 
 /// Serves HTTP until the client closes the connection, the server shuts down, or the connection is upgraded.

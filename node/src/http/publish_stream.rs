@@ -117,8 +117,8 @@ impl PublishStream {
         // The memory of the incomplete frame, and the time at which its first byte arrived.
         let mut memory = None;
         let mut begun: Option<Instant> = None;
-        // Set while the client's tenant has exceeded its rate.
-        let mut resume_at = None;
+        // Set while the client's tenant has exceeded its rate, also with earlier connections.
+        let mut resume_at = self.connection.limits.rates.delay_stream(&self.broker, 0, 0);
         while is_reading || !in_flight.is_empty() {
             let has_room =
                 in_flight.len() < in_flight_max && bytes < IN_FLIGHT_BYTES_MAX && resume_at.is_none();
@@ -183,12 +183,16 @@ impl PublishStream {
     /// therefore reach the core in order.
     async fn publish(&self, frame: ParsedFrame) -> Completed {
         let ParsedFrame { began, number, frame_bytes, publish } = frame;
-        let result = match publish {
-            Ok((topic, partition, batch)) => self.store(&topic, partition, batch, frame_bytes).await,
-            Err(problem) => Err(problem),
+        let (topic, result) = match publish {
+            Ok((topic, partition, batch)) => {
+                let result = self.store(&topic, partition, batch, frame_bytes).await;
+                (Some(topic), result)
+            }
+            Err(problem) => (None, Err(problem)),
         };
         let status = result.as_ref().map_or_else(Problem::status_code, |_| StatusCode::OK);
-        self.record.ended(&self.service, Some(&self.broker.caller), status, began);
+        let topic = topic.as_ref().map_or("", Name::as_str);
+        self.record.batch_ended(&self.service, &self.broker.caller, topic, status, began);
         (PublishResult { number, result: result.map_err(Box::new) }, frame_bytes)
     }
 

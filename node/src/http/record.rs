@@ -1,5 +1,6 @@
 //! Reports each request to the metrics and the audit log when it ends.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -9,8 +10,8 @@ use http::{Method, Request, StatusCode, Uri};
 
 use crate::metrics::operation_label;
 use crate::service::Service;
-use crate::service::audit::{AuditOutcome, AuditedRequest};
 use crate::service::caller::Caller;
+use crate::service::ending::EndedRequest;
 
 /// What the metrics and the audit log show of a request.
 #[derive(Debug)]
@@ -45,15 +46,46 @@ impl RequestRecord {
 
     /// Reports the request. `caller` is `None` without a valid token.
     pub fn ended(&self, service: &Service, caller: Option<&Caller>, status: StatusCode, began: Instant) {
-        service.node.metrics().http.request_ended(self.label, status.as_u16(), began.elapsed());
-        let outcome = match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => AuditOutcome::Refused,
-            _ if status.is_success() && self.is_audited => AuditOutcome::Changed,
-            _ => return,
+        self.ended_at(&self.uri.path(), service, caller, status, began);
+    }
+
+    /// Reports a batch of a publish stream, with its topic behind the path.
+    pub fn batch_ended(
+        &self,
+        service: &Service,
+        caller: &Caller,
+        topic: &str,
+        status: StatusCode,
+        began: Instant,
+    ) {
+        self.ended_at(
+            &format_args!("{}?topic={topic}", self.uri.path()),
+            service,
+            Some(caller),
+            status,
+            began,
+        );
+    }
+
+    fn ended_at(
+        &self,
+        path: &dyn Display,
+        service: &Service,
+        caller: Option<&Caller>,
+        status: StatusCode,
+        began: Instant,
+    ) {
+        let Self { label, is_audited, client, .. } = *self;
+        let request = EndedRequest {
+            label,
+            method: &self.method,
+            path,
+            client,
+            status: status.as_u16(),
+            is_audited,
+            began,
         };
-        let (method, path) = (self.method.as_str(), self.uri.path());
-        let request = AuditedRequest { outcome, method, path, client: self.client, status: status.as_u16() };
-        service.audit.record(&request, caller);
+        service.finish(&request, caller);
     }
 }
 

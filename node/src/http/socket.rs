@@ -1,6 +1,7 @@
 //! The socket under an HTTP connection, with or without TLS.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -43,11 +44,11 @@ pub(super) fn into_socket(upgraded: Upgraded) -> io::Result<(ClientSocket, Bytes
 }
 
 impl ClientSocket {
-    /// The host name that a client with TLS has called, and the port at which it arrived.
-    pub fn called(&self) -> Option<(&str, u16)> {
+    /// The host name in the handshake of a client with TLS, and this peer's end of the connection.
+    pub fn called(&self) -> Option<(Option<&str>, SocketAddr)> {
         let Self::Tls(stream) = self else { return None };
         let (socket, tls) = stream.get_ref();
-        Some((tls.server_name()?, socket.local_addr().ok()?.port()))
+        Some((tls.server_name(), socket.local_addr().ok()?))
     }
 
     /// Registers the socket with the runtime of the core instead of the current one.

@@ -63,6 +63,7 @@ struct Brokers<'c> {
     gateway: Option<&'c Gateway>,
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
+    is_isolated: bool,
 }
 
 impl<'c> Brokers<'c> {
@@ -70,12 +71,13 @@ impl<'c> Brokers<'c> {
         let view = context.broker.view();
         let gateway = context.gateway.as_deref();
         let mut down = BTreeSet::new();
+        let is_isolated = context.broker.is_isolated();
         // The clients of an isolated peer need the addresses of the others.
-        if gateway.is_none() && !context.broker.is_isolated() {
+        if gateway.is_none() && !is_isolated {
             let states = MemberStates::new(&view);
             down.extend(view.meta.members.keys().filter(|node| states.is_up(**node) == Some(false)));
         }
-        Self { view, gateway, down }
+        Self { view, gateway, down, is_isolated }
     }
 
     fn all(&self) -> Vec<Broker> {
@@ -97,7 +99,10 @@ impl<'c> Brokers<'c> {
     fn leader(&self, shard: ShardId) -> i32 {
         let replicas =
             self.view.meta.placement_of(shard).into_iter().flat_map(|placement| placement.replicas());
-        let candidates = self.view.leader(shard).into_iter().chain(replicas.map(|replica| replica.node));
+        // An isolated peer cannot forward anything.
+        let replicas = replicas.map(|replica| replica.node);
+        let replicas = replicas.filter(|node| !self.is_isolated || *node != self.view.status.node);
+        let candidates = self.view.leader(shard).into_iter().chain(replicas);
         let mut up = candidates.chain([self.view.status.node]).filter(|node| !self.down.contains(node));
         up.find_map(|node| self.id_of(node)).unwrap_or_default()
     }

@@ -2,39 +2,36 @@
 
 use std::io::{self, IoSlice};
 use std::iter::{from_fn, once};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
-use hcube_tls::tokio_rustls::TlsConnector;
-use kacrab_protocol::generated::{
-    ApiKey, ErrorCode, SaslAuthenticateRequestData, SaslAuthenticateResponseData, SaslHandshakeRequestData,
-};
+use kacrab_protocol::generated::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::coordinator::Coordinators;
 use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
-use super::gateway::Gateway;
+use super::login::KafkaLogin;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions};
-use super::sasl::{Mechanism, handshake};
 use crate::service::Service;
 use crate::service::admission::{ClientConnection, RequestResources, Session};
+use crate::service::broker::BrokerClient;
 use crate::service::connection::SharedAddress;
+use crate::service::ending::EndedRequest;
 use crate::service::memory::Reservation;
 use crate::service::phase::{Phase, closed};
+use crate::service::rates::Throttle;
 
 /// Requests that are served at the same time. The connection is not read while there are more.
 const IN_FLIGHT_MAX: usize = 64;
-/// A request waits this long while its client exceeds a limit, before the connection is closed.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connection of a Kafka client.
 #[derive(Debug)]
@@ -51,23 +48,26 @@ pub(crate) struct KafkaConnection {
 struct Reply {
     /// Nothing if the client wants no response.
     bytes: Option<Bytes>,
+    /// Whether no further request is read.
+    is_last: bool,
     _resources: Option<(RequestResources, Reservation)>,
 }
 
 impl Reply {
-    fn ready(bytes: Bytes) -> Serving {
-        Box::pin(async { Ok(Self { bytes: Some(bytes), _resources: None }) })
+    fn ready(bytes: Bytes, is_last: bool) -> Serving {
+        Box::pin(async move { Ok(Self { bytes: Some(bytes), is_last, _resources: None }) })
     }
 }
 
 /// Serves a request.
 type Serving = BoxFuture<'static, io::Result<Reply>>;
 
-#[derive(Default)]
-struct Authentication {
-    mechanism: Option<Mechanism>,
-    token: Vec<u8>,
-    gateway: Option<Arc<Gateway>>,
+/// What the requests of a connection share.
+struct Shared<'c> {
+    login: KafkaLogin<'c>,
+    throttle: Throttle<'c>,
+    /// Requests for a group hold this while they are served.
+    turns: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl KafkaConnection {
@@ -75,6 +75,7 @@ impl KafkaConnection {
     pub async fn serve(self, socket: impl AsyncRead + AsyncWrite, phases: watch::Receiver<Phase>) {
         if self.lacks_tls {
             tracing::debug!(client = %self.client.remote, "a Kafka client without TLS was refused");
+            self.finish_unread(Code::TlsRequired);
             return;
         }
         if let Err(error) = self.run(socket, phases).await {
@@ -89,8 +90,11 @@ impl KafkaConnection {
     ) -> io::Result<()> {
         let (mut reader, mut writer) = tokio::io::split(socket);
         let mut frames = FrameBuffer::default();
-        let authentication = &Mutex::new(Authentication::default());
-        let turns = Arc::new(tokio::sync::Mutex::new(()));
+        let shared = &Shared {
+            login: KafkaLogin::new(&self.service, &self.client),
+            throttle: Throttle::new(&self.client.limits.rates),
+            turns: Arc::default(),
+        };
         // The next request. Responses are sent while it waits to be admitted.
         let mut next: Option<BoxFuture<'_, io::Result<Serving>>> = None;
         let mut replies: FuturesOrdered<Serving> = FuturesOrdered::new();
@@ -99,7 +103,11 @@ impl KafkaConnection {
             let reads = is_reading && next.is_none() && replies.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
-                () = closed(&mut phases), if is_reading => is_reading = false,
+                () = closed(&mut phases), if is_reading => {
+                    is_reading = false;
+                    // It has had no effect yet, and may wait long for its quota.
+                    next = None;
+                }
                 Some(reply) = replies.next(), if !replies.is_empty() => {
                     // One write sends all responses that are complete.
                     let mut complete = Vec::new();
@@ -107,13 +115,17 @@ impl KafkaConnection {
                     let served = results.try_for_each(|reply| reply.map(|reply| complete.push(reply)));
                     self.send(&mut writer, &complete).await?;
                     served?;
+                    if complete.iter().any(|reply| reply.is_last) {
+                        is_reading = false;
+                        next = None;
+                    }
                 }
                 serving = async { next.as_mut().expect("polled only if there is one").await }, if next.is_some() => {
                     next = None;
                     replies.push_back(serving?);
                 }
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
-                    Some((frame, memory)) => next = Some(Box::pin(self.begin(frame, memory, authentication, Arc::clone(&turns)))),
+                    Some((frame, memory)) => next = Some(Box::pin(self.begin(frame, memory, shared))),
                     None => is_reading = false,
                 },
             }
@@ -135,135 +147,127 @@ impl KafkaConnection {
 
     /// Admits a request, and returns the future that serves it. The first poll sends a publish to the core, so publishes keep
     /// their order. Requests for a group wait for their turn.
-    async fn begin(
-        &self,
-        frame: Bytes,
-        mut memory: Reservation,
-        authentication: &Mutex<Authentication>,
-        turns: Arc<tokio::sync::Mutex<()>>,
-    ) -> io::Result<Serving> {
-        let mut request = match KafkaRequest::parse(frame).map_err(io::Error::other)? {
+    async fn begin(&self, frame: Bytes, mut memory: Reservation, shared: &Shared<'_>) -> io::Result<Serving> {
+        let Shared { login, throttle, turns } = shared;
+        if login.takes_bare_message() {
+            return Ok(Reply::ready(login.authenticate_bare(frame).await?, false));
+        }
+        let mut request = match KafkaRequest::parse(frame).map_err(|error| self.unreadable(error))? {
             ParsedRequest::Request(request) => request,
             ParsedRequest::UnknownVersions { correlation } => {
-                return Ok(Reply::ready(unknown_versions(correlation).map_err(io::Error::other)?));
+                return Ok(Reply::ready(unknown_versions(correlation).map_err(io::Error::other)?, false));
             }
             ParsedRequest::Unsupported { key, version } => {
-                return Err(io::Error::other(format!("request {key} is not supported in version {version}")));
+                return Err(self.unreadable(format!("request {key} is not supported in version {version}")));
             }
         };
         if let bytes @ 1.. = decoded_size::estimate(request.key, request.version, &request.body) {
-            memory.grow_by(bytes).map_err(refused)?;
+            memory.grow_by(bytes).map_err(|problem| self.refuse(&mut request, problem))?;
         }
         let answer = match request.key {
             ApiKey::ApiVersions => Some(request.response(|out, version| versions().write(out, version))),
-            ApiKey::SaslHandshake => {
-                let body = SaslHandshakeRequestData::read(&mut request.body, request.version);
-                let (mechanism, response) = handshake(&body.map_err(io::Error::other)?);
-                lock(authentication).mechanism = mechanism;
-                Some(request.response(|out, version| response.write(out, version)))
-            }
+            ApiKey::SaslHandshake => Some(login.choose_mechanism(&mut request)),
             ApiKey::SaslAuthenticate => {
-                let body = SaslAuthenticateRequestData::read(&mut request.body, request.version);
-                let response = self.authenticate(&body.map_err(io::Error::other)?, authentication).await;
-                Some(request.response(|out, version| response.write(out, version)))
+                let (bytes, is_logged_in) = login.authenticate(&mut request).await?;
+                return Ok(Reply::ready(bytes, !is_logged_in));
             }
             _ => None,
         };
         if let Some(answer) = answer {
-            return Ok(Reply::ready(answer.map_err(io::Error::other)?));
+            let bytes = answer.map_err(|error| self.unreadable(error))?;
+            request.finish(&self.service, self.client.remote, None);
+            return Ok(Reply::ready(bytes, false));
         }
-        let token = lock(authentication).token.clone();
-        let Session { broker, mut resources, .. } = self.admit(&token).await.map_err(refused)?;
+        let admitted = login.admit().await;
+        let Session { broker, mut resources, .. } =
+            admitted.map_err(|problem| self.refuse(&mut request, problem))?;
         let context = KafkaContext {
             service: Arc::clone(&self.service),
-            broker: broker.map_err(refused)?,
+            broker: broker.map_err(|problem| self.refuse(&mut request, problem))?,
             client: self.client.remote,
             client_id: std::mem::take(&mut request.client_id),
             coordinators: Arc::clone(&self.coordinators),
-            gateway: self.gateway(&mut lock(authentication)),
+            gateway: login.gateway(self.shared_address.as_ref()),
         };
+        request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {
             ApiKey::Produce => {
+                while let Some(delay) = throttle.publish_delay(&context.broker) {
+                    // Other clients may take the memory meanwhile, and close this connection for it.
+                    memory = memory.waiting_for_client();
+                    sleep(delay).await;
+                    memory = memory.received();
+                }
+                let delay = throttle.count_publish(&context.broker, request.body.len());
+                request.throttle = request.throttle.max(delay);
                 let upload = Upload::read(&context.broker.caller, &mut request).await;
-                Some(upload.map_err(io::Error::other)?)
+                Some(upload.map_err(|error| self.unreadable(error))?)
             }
             _ => None,
         };
+        let turns = has_turn(request.key).then(|| Arc::clone(turns));
         Ok(Box::pin(async move {
-            let (service, label, began) = (Arc::clone(&context.service), request.label(), request.began);
-            let turn = if has_turn(request.key) { Some(turns.lock_owned().await) } else { None };
+            let service = Arc::clone(&context.service);
+            let broker = context.broker.clone();
+            let client = context.client;
+            let turn = if let Some(turns) = turns { Some(turns.lock_owned().await) } else { None };
             // Other requests may follow while a consumer waits for the rebalance.
             let _turn = turn.filter(|_| request.key != ApiKey::JoinGroup);
-            let bytes = match upload {
-                Some(upload) => request.produce(context, upload).await?,
-                None => {
-                    let served = request.serve(context, &mut resources.memory).await;
-                    Some(served.map_err(io::Error::other)?)
-                }
+            let served = match upload {
+                Some(upload) => request.produce(context, upload).await,
+                None => match request.serve(context, &mut resources.memory).await {
+                    Ok(bytes) => Ok(Some(bytes)),
+                    Err(error) => {
+                        // The other reason is a coordinator that cannot be reached.
+                        let is_malformed = error.is::<kacrab_protocol::ProtocolError>();
+                        let code = if is_malformed { Code::InvalidArgument } else { Code::NotReady };
+                        request.outcome.fail(code.status().as_u16());
+                        Err(io::Error::other(error))
+                    }
+                },
             };
-            service.node.metrics().http.request_ended(label, 200, began.elapsed());
+            request.finish(&service, client, Some(&broker.caller));
+            let is_last = is_last(&request, &broker)?;
             resources.memory = resources.memory.waiting_for_client();
-            Ok(Reply { bytes, _resources: Some((resources, memory)) })
+            Ok(Reply { bytes: served?, is_last, _resources: Some((resources, memory)) })
         }))
     }
 
-    fn gateway(&self, authentication: &mut Authentication) -> Option<Arc<Gateway>> {
-        let SharedAddress { host, port, tls } = self.shared_address.as_ref()?;
-        let Authentication { token, gateway, .. } = authentication;
-        if gateway.as_ref().is_none_or(|gateway| !gateway.has_token(token)) {
-            let tls = TlsConnector::from(Arc::clone(tls));
-            *gateway = Some(Arc::new(Gateway::new(host, *port, tls, token.clone())));
-        }
-        gateway.clone()
+    /// Ends a request that is not admitted. Kafka has no response for that, so the connection is closed.
+    fn refuse(&self, request: &mut KafkaRequest, problem: Problem) -> io::Error {
+        request.finish_admission(&self.service, self.client.remote, Err(&problem));
+        refused(problem)
     }
 
-    /// Admits a request. While its client exceeds a limit, the connection waits, as Kafka's clients expect.
-    async fn admit(&self, token: &[u8]) -> Result<Session, Problem> {
-        let deadline = Instant::now() + ADMISSION_TIMEOUT;
-        loop {
-            let problem = match self.service.admit(token, &self.client).await {
-                Ok(session) => return Ok(session),
-                Err(problem) => problem,
-            };
-            let delay = match problem.code {
-                Code::TooManyRequests | Code::Overloaded | Code::NotReady => problem.retry_after_ms,
-                _ => None,
-            };
-            let Some(delay) = delay.map(Duration::from_millis) else { return Err(problem) };
-            if Instant::now() + delay > deadline {
-                return Err(problem);
-            }
-            sleep(delay).await;
-        }
+    /// Ends a request that cannot be decoded.
+    fn unreadable(&self, error: impl ToString) -> io::Error {
+        self.finish_unread(Code::InvalidArgument);
+        io::Error::other(error.to_string())
     }
 
-    async fn authenticate(
-        &self,
-        request: &SaslAuthenticateRequestData,
-        authentication: &Mutex<Authentication>,
-    ) -> SaslAuthenticateResponseData {
-        let refuse = |code: ErrorCode, message: String| {
-            SaslAuthenticateResponseData::default()
-                .with_error_code(code.into())
-                .with_error_message(Some(message.into()))
+    fn finish_unread(&self, code: Code) {
+        let request = EndedRequest {
+            label: "kafka-other",
+            method: &"Kafka",
+            path: &"",
+            client: self.client.remote,
+            status: code.status().as_u16(),
+            is_audited: false,
+            began: Instant::now(),
         };
-        let Some(mechanism) = lock(authentication).mechanism else {
-            return refuse(ErrorCode::IllegalSaslState, "no SASL mechanism was chosen before".into());
-        };
-        let Some(token) = mechanism.token(&request.auth_bytes) else {
-            return refuse(ErrorCode::SaslAuthenticationFailed, "the message has no token".into());
-        };
-        match self.admit(token).await {
-            Ok(session) => {
-                lock(authentication).token = token.to_vec();
-                // Clients send a new token before this time has passed.
-                let lifetime_ms = session.caller.lifetime().map_or(0, |lifetime| lifetime.as_millis());
-                SaslAuthenticateResponseData::default()
-                    .with_session_lifetime_ms(i64::try_from(lifetime_ms).unwrap_or(i64::MAX))
-            }
-            Err(problem) => refuse(ErrorCode::SaslAuthenticationFailed, problem.detail.into()),
-        }
+        self.service.finish(&request, None);
     }
+}
+
+/// Whether the client has to connect again after this response. It then finds another peer than an isolated one.
+///
+/// # Errors
+/// If the token has expired during the request. The response would look like a wrong password, which clients do not retry.
+fn is_last(request: &KafkaRequest, broker: &BrokerClient) -> io::Result<bool> {
+    if request.outcome.status() == Code::Unauthorized.status() {
+        return Err(io::Error::other("the token is no longer valid"));
+    }
+    Ok(request.outcome.lacks_progress() && broker.is_isolated())
 }
 
 /// Whether a request for a group is served after earlier ones of its connection.
@@ -277,10 +281,6 @@ fn has_turn(key: ApiKey) -> bool {
             | ApiKey::LeaveGroup
             | ApiKey::ConsumerGroupHeartbeat
     )
-}
-
-fn lock(authentication: &Mutex<Authentication>) -> MutexGuard<'_, Authentication> {
-    authentication.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn write_all(writer: &mut (impl AsyncWrite + Unpin), mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {

@@ -20,6 +20,7 @@ use kacrab_protocol::generated::{
     SyncGroupResponseData,
 };
 
+use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
 use super::{
@@ -33,13 +34,13 @@ impl KafkaRequest {
     ///
     /// # Errors
     /// If the request is malformed, or a coordinator behind a [gateway] cannot be reached.
-    pub async fn serve(mut self, context: KafkaContext, memory: &mut Reservation) -> anyhow::Result<Bytes> {
+    pub async fn serve(&mut self, context: KafkaContext, memory: &mut Reservation) -> anyhow::Result<Bytes> {
         /// Reads the request, calls the function and encodes its result.
         macro_rules! serve {
             ($request:ident, $serve:expr $(, $version:expr)?) => {{
                 let request = $request::read(&mut self.body, self.version)?;
                 let response = $serve(context, request $(, $version)?).await;
-                self.response(|out, version| response.write(out, version))
+                self.respond(response)
             }};
         }
         /// The response to a request for one group, from this peer or from the one that coordinates it.
@@ -58,8 +59,9 @@ impl KafkaRequest {
         macro_rules! serve_group {
             ($request:ident, $response:ident, $serve:expr $(, $version:expr)?) => {{
                 let request = $request::read(&mut self.body, self.version)?;
+                self.outcome.group = request.group_id.clone();
                 let response = coordinated!(request, request.group_id, $response, $serve $(, $version)?);
-                self.response(|out, version| response.write(out, version))
+                self.respond(response)
             }};
         }
         /// Like `serve`, for a request with a list of groups. They can have different coordinators.
@@ -75,18 +77,16 @@ impl KafkaRequest {
                     let part = coordinated!(one, group$(.$name)?, $response, $serve $(, $version)?);
                     response.$results.extend(part.$results);
                 }
-                self.response(|out, version| response.write(out, version))
+                self.respond(response)
             }};
         }
         let response = match self.key {
             ApiKey::Fetch => {
                 let request = FetchRequestData::read(&mut self.body, self.version)?;
                 let response = fetch::fetch(context, request, memory).await;
-                self.response(|out, version| {
-                    // A buffer that grows would copy the records again.
-                    out.reserve(response.encoded_len(version)?);
-                    response.write(out, version)
-                })
+                // A buffer that grows would copy the records again.
+                let bytes = response.encoded_len(self.version)?;
+                self.respond_reserving(response, bytes)
             }
             ApiKey::ListOffsets => serve!(ListOffsetsRequestData, offsets::list),
             ApiKey::Metadata => {
@@ -94,7 +94,7 @@ impl KafkaRequest {
                 let all = self.version == 0 && request.topics.as_ref().is_some_and(Vec::is_empty);
                 let request = if all { request.with_topics(None) } else { request };
                 let response = cluster::metadata(context, request).await;
-                self.response(|out, version| response.write(out, version))
+                self.respond(response)
             }
             ApiKey::CreateTopics => serve!(CreateTopicsRequestData, topics::create),
             ApiKey::DeleteTopics => serve!(DeleteTopicsRequestData, topics::delete),
@@ -110,7 +110,10 @@ impl KafkaRequest {
             ApiKey::CreatePartitions => serve!(CreatePartitionsRequestData, topics::create_partitions),
             ApiKey::DescribeCluster => serve!(DescribeClusterRequestData, cluster::describe),
             ApiKey::FindCoordinator => {
-                serve!(FindCoordinatorRequestData, cluster::find_coordinator, self.version)
+                let request = FindCoordinatorRequestData::read(&mut self.body, self.version)?;
+                self.outcome.group = request.key.clone();
+                let response = cluster::find_coordinator(context, request, self.version).await;
+                self.respond(response)
             }
             ApiKey::JoinGroup => {
                 serve_group!(JoinGroupRequestData, JoinGroupResponseData, groups::join, self.version)
@@ -165,7 +168,7 @@ impl KafkaRequest {
                     let others = self.forward(&context, &peer, write, ListGroupsResponseData::read).await;
                     response.groups.extend(others.into_iter().flat_map(|response| response.groups));
                 }
-                self.response(|out, version| response.write(out, version))
+                self.respond(response)
             }
             ApiKey::Produce | ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
                 unreachable!("the connection serves these itself")
@@ -193,13 +196,13 @@ impl KafkaRequest {
     ///
     /// # Errors
     /// If a batch was refused and the client wants no response. Closing the connection is then the only way to tell it.
-    pub async fn produce(self, context: KafkaContext, upload: Upload) -> io::Result<Option<Bytes>> {
+    pub async fn produce(&mut self, context: KafkaContext, upload: Upload) -> io::Result<Option<Bytes>> {
         let wants_response = upload.wants_response;
         let response = produce::produce(context, upload).await;
         if wants_response {
-            let bytes = self.response(|out, version| response.write(out, version));
-            return bytes.map(Some).map_err(io::Error::other);
+            return self.respond(response).map(Some).map_err(io::Error::other);
         }
+        response.report(&mut self.outcome);
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         match partitions.find(|partition| partition.error_code != 0) {
             Some(refused) => {

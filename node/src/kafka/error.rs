@@ -4,19 +4,34 @@ use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
+use crate::service::caller::RESERVED_TOPIC;
+
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
 
-/// The error code for a publish or a change.
+/// The error code for a change of a topic.
 pub(super) fn code(problem: &Problem) -> i16 {
     code_or(problem, ErrorCode::NotEnoughReplicas)
 }
 
-/// The error code for a read. Consumers only repeat a read after codes that Kafka uses for reads, and fail after others.
+/// The error code for a publish.
+pub(super) fn publish_code(problem: &Problem) -> i16 {
+    match problem.code {
+        // Only after this code do producers request metadata, and find a peer that reaches the leader.
+        Code::NoLeader | Code::MajorityLost | Code::NotReady => ErrorCode::NotLeaderOrFollower.into(),
+        // Kafka's code for its internal topics.
+        Code::Forbidden if problem.extra.get("reason").is_some_and(|reason| reason == RESERVED_TOPIC) => {
+            ErrorCode::InvalidTopicException.into()
+        }
+        _ => code(problem),
+    }
+}
+
+/// The error code for a read. All clients request metadata after a temporary one, and repeat the read.
 pub(super) fn read_code(problem: &Problem) -> i16 {
     match problem.code {
-        Code::DiskFull | Code::Timeout => ErrorCode::ReplicaNotAvailable.into(),
-        _ => code_or(problem, ErrorCode::ReplicaNotAvailable),
+        Code::DiskFull | Code::Timeout => ErrorCode::NotLeaderOrFollower.into(),
+        _ => code_or(problem, ErrorCode::NotLeaderOrFollower),
     }
 }
 
@@ -71,4 +86,68 @@ pub(super) fn settings_code(problem: &Problem) -> i16 {
 /// The detail of a problem, for the people who read a client's log.
 pub(super) fn message(problem: &Problem) -> Option<KafkaString> {
     Some(problem.detail.to_string().into())
+}
+
+/// The status that HTTP has for the problem behind an error code.
+pub(super) fn status(code: i16) -> u16 {
+    use ErrorCode as Kafka;
+    let code = match Kafka::from(code) {
+        Kafka::SaslAuthenticationFailed => Code::Unauthorized,
+        Kafka::TopicAuthorizationFailed | Kafka::GroupAuthorizationFailed => Code::Forbidden,
+        Kafka::UnknownTopicOrPartition | Kafka::UnknownTopicId => Code::UnknownTopic,
+        Kafka::UnknownProducerId => Code::UnknownProducer,
+        Kafka::GroupIdNotFound | Kafka::UnknownMemberId => Code::UnknownGroup,
+        Kafka::TopicAlreadyExists => Code::TopicExists,
+        Kafka::OutOfOrderSequenceNumber => Code::SequenceGap,
+        Kafka::InvalidProducerEpoch
+        | Kafka::IllegalGeneration
+        | Kafka::RebalanceInProgress
+        | Kafka::FencedInstanceId
+        | Kafka::FencedMemberEpoch
+        | Kafka::StaleMemberEpoch
+        | Kafka::UnreleasedInstanceId
+        | Kafka::NonEmptyGroup => Code::Fenced,
+        Kafka::CorruptMessage => Code::InvalidBatch,
+        Kafka::MessageTooLarge | Kafka::RecordListTooLarge => Code::MessageTooLarge,
+        Kafka::OffsetOutOfRange => Code::OffsetOutOfRange,
+        Kafka::KafkaStorageError => Code::DiskFull,
+        Kafka::PolicyViolation | Kafka::GroupMaxSizeReached => Code::LimitReached,
+        Kafka::RequestTimedOut => Code::Timeout,
+        Kafka::UnknownServerError => Code::Internal,
+        other if other.is_retriable() => Code::NoLeader,
+        _ => Code::InvalidArgument,
+    };
+    code.status().as_u16()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_has_the_same_status_as_over_http() {
+        for code in [
+            Code::UnknownTopic,
+            Code::UnknownPartition,
+            Code::TopicExists,
+            Code::InvalidName,
+            Code::InvalidArgument,
+            Code::InvalidBatch,
+            Code::BatchTooLarge,
+            Code::OffsetOutOfRange,
+            Code::DiskFull,
+            Code::LimitReached,
+            Code::SequenceGap,
+            Code::Fenced,
+            Code::PublishUnknown,
+            Code::Unauthorized,
+            Code::Forbidden,
+            Code::NoLeader,
+            Code::Overloaded,
+            Code::Internal,
+        ] {
+            let problem = Problem::new(code, "");
+            assert_eq!(status(publish_code(&problem)), problem.status, "{code:?}");
+        }
+    }
 }

@@ -27,6 +27,8 @@ use tokio::time::timeout;
 use super::frame::frame;
 use super::sasl::Mechanism;
 
+/// The name with which a peer logs in at a coordinator.
+pub(super) const CLIENT_ID: &str = "hcube-gateway";
 /// How long a coordinator may take to accept a connection and its token.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of a coordinator's response at most.
@@ -108,7 +110,7 @@ async fn call<T>(
     write: impl FnOnce(&mut BytesMut, i16) -> Result<()>,
     read: impl FnOnce(&mut Bytes, i16) -> Result<T>,
 ) -> anyhow::Result<T> {
-    let request = encode(key, version, "", write)?;
+    let request = encode(key, version, CLIENT_ID, write)?;
     Ok(decode(key, version, exchange(stream, &request).await?, read)?)
 }
 

@@ -148,7 +148,7 @@ async fn try_append(
 fn refuse(index: i32, problem: &Problem) -> PartitionProduceResponse {
     PartitionProduceResponse::default()
         .with_index(index)
-        .with_error_code(error::code(problem))
+        .with_error_code(error::publish_code(problem))
         .with_error_message(error::message(problem))
         .with_base_offset(-1)
 }

@@ -1,11 +1,12 @@
 //! The headers of a request and of its response.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use hcube_api::{Code, Problem};
+use hcube_api::Problem;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     ApiKey, ApiVersion, ApiVersionsResponseData, ErrorCode, RequestHeaderData, ResponseHeaderData,
@@ -15,9 +16,12 @@ use kacrab_protocol::version::{request_header_version, response_header_version};
 use super::coordinator::Coordinators;
 use super::frame::frame;
 use super::gateway::Gateway;
+use super::outcome::{KafkaOutcome, KafkaResponse};
 use crate::service::Service;
 use crate::service::audit::{AuditOutcome, AuditedRequest};
 use crate::service::broker::BrokerClient;
+use crate::service::caller::Caller;
+use crate::service::ending::EndedRequest;
 
 /// The requests that this peer serves, and their versions: those of Kafka 4.
 ///
@@ -72,6 +76,9 @@ pub(super) struct KafkaRequest {
     pub client_id: String,
     pub body: Bytes,
     pub began: Instant,
+    /// How long the quotas of the client delay its next request.
+    pub throttle: Duration,
+    pub outcome: KafkaOutcome,
 }
 
 /// What a request needs to be served.
@@ -88,18 +95,14 @@ pub(super) struct KafkaContext {
 }
 
 impl KafkaContext {
-    /// Writes a change of a topic to the audit log.
+    /// Writes a change of a topic to the audit log, if it was made. Refusals are logged when their request ends.
     pub fn audit(&self, method: &str, topic: &KafkaString, result: Result<(), &Problem>) {
-        let outcome = match result {
-            Ok(()) => AuditOutcome::Changed,
-            Err(problem) if matches!(problem.code, Code::Forbidden | Code::Unauthorized) => {
-                AuditOutcome::Refused
-            }
-            Err(_) => return,
-        };
-        let status = result.err().map_or(200, |problem| problem.status);
-        let request = AuditedRequest { outcome, method, path: topic.as_str(), client: self.client, status };
-        self.service.audit.record(&request, Some(&self.broker.caller));
+        if result.is_ok() {
+            let outcome = AuditOutcome::Changed;
+            let request =
+                AuditedRequest { outcome, method, path: topic.as_str(), client: self.client, status: 200 };
+            self.service.audit.record(&request, Some(&self.broker.caller));
+        }
     }
 }
 
@@ -120,7 +123,6 @@ pub(super) enum ParsedRequest {
 
 impl KafkaRequest {
     pub fn parse(mut frame: Bytes) -> kacrab_protocol::Result<ParsedRequest> {
-        let began = Instant::now();
         let mut numbers = frame.clone();
         let key = kacrab_protocol::primitives::read_i16(&mut numbers)?;
         let version = kacrab_protocol::primitives::read_i16(&mut numbers)?;
@@ -134,23 +136,87 @@ impl KafkaRequest {
                     RequestHeaderData::read(&mut start, request_header_version(*key as i16, version))?;
                 frame.advance(before - start.len());
                 let client_id = header.client_id.unwrap_or_default().to_string();
-                let (key, body) = (*key, frame);
-                Ok(ParsedRequest::Request(Self { key, version, correlation, client_id, body, began }))
+                Ok(ParsedRequest::Request(Self { version, correlation, client_id, ..Self::new(*key, frame) }))
             }
             Some((ApiKey::ApiVersions, ..)) => Ok(ParsedRequest::UnknownVersions { correlation }),
             _ => Ok(ParsedRequest::Unsupported { key, version }),
         }
     }
 
+    fn new(key: ApiKey, body: Bytes) -> Self {
+        Self {
+            key,
+            version: 0,
+            correlation: 0,
+            client_id: String::new(),
+            body,
+            began: Instant::now(),
+            throttle: Duration::ZERO,
+            outcome: KafkaOutcome::default(),
+        }
+    }
+
+    /// A login without a header.
+    pub fn bare_login(message: Bytes) -> Self {
+        Self::new(ApiKey::SaslAuthenticate, message)
+    }
+
+    /// Ends the request with its [`Self::outcome`]. `caller` is `None` without a valid token.
+    pub fn finish(&self, service: &Service, client: IpAddr, caller: Option<&Caller>) {
+        let request = EndedRequest {
+            label: self.label(),
+            method: &format_args!("{:?}", self.key),
+            path: &fmt::from_fn(|out| out.write_str(&self.outcome.refused_names(service))),
+            client,
+            status: self.outcome.status(),
+            is_audited: false,
+            began: self.began,
+        };
+        service.finish(&request, caller);
+    }
+
+    /// Ends a request whose result is that of its admission.
+    pub fn finish_admission(
+        &mut self,
+        service: &Service,
+        client: IpAddr,
+        admitted: Result<&Caller, &Problem>,
+    ) {
+        if let Err(problem) = admitted {
+            self.outcome.fail(problem.status);
+        }
+        self.finish(service, client, admitted.ok());
+    }
+
     /// The value of the label `operation` in metrics.
-    pub fn label(&self) -> &'static str {
+    fn label(&self) -> &'static str {
         match self.key {
             ApiKey::Produce => "kafka-produce",
             ApiKey::Fetch => "kafka-fetch",
             ApiKey::Metadata => "kafka-metadata",
             ApiKey::ListOffsets => "kafka-list-offsets",
+            ApiKey::SaslAuthenticate => "kafka-login",
             _ => "kafka-other",
         }
+    }
+
+    /// Encodes the response to an admitted request with its throttle time, and keeps its error codes.
+    pub fn respond(&mut self, response: impl KafkaResponse) -> kacrab_protocol::Result<Bytes> {
+        self.respond_reserving(response, 0)
+    }
+
+    /// Like [`Self::respond`], with room for this many bytes from the beginning.
+    pub fn respond_reserving(
+        &mut self,
+        mut response: impl KafkaResponse,
+        bytes: usize,
+    ) -> kacrab_protocol::Result<Bytes> {
+        response.set_throttle_ms(i32::try_from(self.throttle.as_millis()).unwrap_or(i32::MAX));
+        response.report(&mut self.outcome);
+        self.response(|out, version| {
+            out.reserve(bytes);
+            response.encode(out, version)
+        })
     }
 
     /// Encodes a response with its length and header.

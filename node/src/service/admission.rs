@@ -8,7 +8,8 @@
 //! 5. **Memory** for the response ([`super::memory`]), so that a rejected request has no effect.
 //! 6. **Rate** of the tenant ([`super::rates`]).
 //!
-//! Whether the sender may use a topic is checked where the topic is looked up ([`super::topics`]).
+//! Whether the sender may use a topic is checked where the topic is looked up ([`super::topics`]). Each request
+//! ends with [`Service::finish`].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -96,6 +97,26 @@ impl Service {
         Ok(Session { caller, broker, resources })
     }
 
+    /// Whether a problem is about a static token that the access rules of this peer do not have.
+    pub fn is_unknown_token(problem: &Problem) -> bool {
+        has_reason(problem, "unknown-token")
+    }
+
+    /// Whether a refused token may be valid, because this peer's access rules, signing keys or clock may be behind.
+    pub async fn may_accept_later(&self, problem: &Problem) -> bool {
+        if Self::is_unknown_token(problem) {
+            let Ok(handle) = self.member() else { return true };
+            let broker = BrokerClient { handle, timeout_ms: 0, caller: Arc::new(Caller::anyone()) };
+            return super::ready::check(self).is_err() || broker.is_isolated();
+        }
+        match &self.access_control {
+            Some(control) if has_reason(problem, "unknown-key") => {
+                control.authenticator.lacks_an_issuer().await
+            }
+            _ => has_reason(problem, "not-yet-valid"),
+        }
+    }
+
     /// Finds the client with this token.
     async fn client(&self, token: &[u8], handle: &Handle) -> Result<Caller, Problem> {
         let Some(control) = &self.access_control else { return Ok(Caller::anyone()) };
@@ -118,6 +139,10 @@ impl Service {
         }
         Ok(Caller::invited(name.clone()))
     }
+}
+
+fn has_reason(problem: &Problem, reason: &str) -> bool {
+    problem.extra.get("reason").is_some_and(|found| found == reason)
 }
 
 /// The problem of a request that needs the administration token.

@@ -14,7 +14,7 @@ use hcube_core::access::{
 };
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Meta, Topic};
-use hcube_core::topic::Name;
+use hcube_core::topic::{KAFKA_GROUPS, Name};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -27,6 +27,9 @@ use crate::{Handle, Node};
 
 /// Requests that wait for new signing keys at most.
 const KEY_WAITS_MAX: usize = 64;
+/// The prefixes of names that static tokens and the identities of other issuers register.
+const TOKEN_SCOPE: &str = "TOKEN";
+const ISSUER_SCOPE: &str = "ISSUER.";
 
 /// Authenticates the clients of a peer with TLS.
 #[derive(Debug)]
@@ -66,6 +69,8 @@ pub(crate) enum TopicAccess {
     Use(Verb),
 }
 
+/// The reason of a refusal for the topic of the groups.
+pub(crate) const RESERVED_TOPIC: &str = "reserved-topic";
 /// The right to publish messages.
 pub(crate) const PUBLISH: TopicAccess = TopicAccess::Use(Verb::Publish);
 /// The right to read messages, also as a consumer group.
@@ -227,6 +232,19 @@ impl Caller {
         access: TopicAccess,
         topic: TargetTopic<'_>,
     ) -> Result<String, Problem> {
+        let owner = self.check_rules(rules, access, topic)?;
+        if is_reserved(&self.sender, access, topic.name) {
+            return Err(reserved());
+        }
+        Ok(owner)
+    }
+
+    fn check_rules(
+        &self,
+        rules: &Access,
+        access: TopicAccess,
+        topic: TargetTopic<'_>,
+    ) -> Result<String, Problem> {
         let Sender::Client(client) = &self.sender else {
             return Ok(topic.owner.unwrap_or_default().to_owned());
         };
@@ -283,11 +301,17 @@ impl Caller {
             }
             (_, Some(other)) => other,
             (Sender::Client(client), None) => &client.identity,
+            (Sender::Anyone, None) if is_reserved(&self.sender, TopicAccess::Use(verb), topic) => {
+                return Ok((self.name(), Err(reserved().detail.into())));
+            }
             (Sender::Anyone, None) => {
                 return Ok((self.name(), Ok("this peer does not authenticate its clients".into())));
             }
             (Sender::Administrator, None) => return Ok((self.name(), Ok("the administration token".into()))),
         };
+        if topic.as_str() == KAFKA_GROUPS {
+            return Ok((identity.to_string(), Err(reserved().detail.into())));
+        }
         let now = since_1970_ms(SystemTime::now());
         let decision = meta.access.authorize(&self.home, identity, verb, meta.target_topic(topic), now);
         let reason = decision.map(|allowed| allowed.rule.to_string()).map_err(|error| error.to_string());
@@ -342,8 +366,13 @@ impl Caller {
     /// The name under which a publisher of this sender is registered.
     ///
     /// # Errors
-    /// `invalid-name` if the name is too long with its prefix, `forbidden` if the sender can have no right on any topic.
+    /// `invalid-name` if the name is too long with its prefix; `forbidden` if the sender can have no right on any topic, or
+    /// for the names of the publishers that write to the topic of the groups.
     pub fn registered_name(&self, rules: &Access, name: &Name) -> Result<Name, Problem> {
+        let partition = name.as_str().strip_prefix(KAFKA_GROUPS).and_then(|rest| rest.strip_prefix('.'));
+        if partition.is_some_and(|partition| partition.parse::<u16>().is_ok()) && !self.is_administrator() {
+            return Err(reserved());
+        }
         let Sender::Client(client) = &self.sender else { return Ok(name.clone()) };
         if !rules.may_have_rights(&self.home, &client.identity) {
             let detail = format!("{} has no rights in this hypercube", client.identity);
@@ -372,6 +401,15 @@ impl Caller {
             return Err(Problem::new(Code::Forbidden, detail));
         }
         if *namespace == *self.home {
+            // The names of the home namespace have no prefix, so they could imitate that of a token or an issuer.
+            let scope = name.as_str().split_once(SCOPE_SEPARATOR).map_or("", |(scope, _)| scope);
+            let is_private = [TOKEN_SCOPE, ISSUER_SCOPE].iter().any(|prefix| scope.starts_with(prefix));
+            if is_private && matches!(self.sender, Sender::Client(_)) {
+                return Err(Problem::new(
+                    Code::Forbidden,
+                    "the groups of other tokens and issuers are private",
+                ));
+            }
             return Ok(name.clone());
         }
         let scoped = format!("{namespace}{SCOPE_SEPARATOR}{name}").parse();
@@ -393,12 +431,30 @@ fn registration_scope(home: &str, identity: &Identity) -> Option<String> {
     match identity {
         Identity::ServiceAccount { namespace, .. } => Some(namespace.clone()).filter(|name| name != home),
         // The length separates tokens whose names contain dots.
-        Identity::Token { name } => Some(format!("TOKEN{}.{name}", name.as_str().len())),
+        Identity::Token { name } => Some(format!("{TOKEN_SCOPE}{}.{name}", name.as_str().len())),
         Identity::External { .. } => {
             let hash = Sha256Hex(Sha256::digest(identity.to_string()).into()).to_string();
-            Some(format!("ISSUER.{}", &hash[..32]))
+            Some(format!("{ISSUER_SCOPE}{}", &hash[..32]))
         }
     }
+}
+
+/// Whether only administrators may do this, because the topic has the consumer groups of all Kafka clients. A peer without
+/// TLS cannot tell administrators from others, so it allows reads only.
+fn is_reserved(sender: &Sender, access: TopicAccess, topic: &Name) -> bool {
+    topic.as_str() == KAFKA_GROUPS
+        && !matches!(
+            (sender, access),
+            (Sender::Administrator, _) | (_, TopicAccess::Describe) | (Sender::Anyone, SUBSCRIBE)
+        )
+}
+
+fn reserved() -> Problem {
+    let detail = format!(
+        "topic {KAFKA_GROUPS} has the consumer groups of all Kafka clients, and needs the administration token; use `hcube \
+         group` to show, reset or delete a group"
+    );
+    Problem::new(Code::Forbidden, detail).with("reason", RESERVED_TOPIC)
 }
 
 /// A topic as the access rules see it.

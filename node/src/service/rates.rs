@@ -11,7 +11,7 @@ use super::broker::BrokerClient;
 
 /// A tenant that has been idle may use at once what its rate allows in this time.
 const BURST: Duration = Duration::from_secs(1);
-/// A delayed publish stream checks the rate again after this time, because the quota may have changed.
+/// A delayed connection checks the rate again after this time, because the quota may have changed.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// What the tenants have used recently. Tenants without a rate are not counted.
@@ -61,6 +61,55 @@ impl TenantRates {
             quota.publish_bytes_per_second.map(|rate| self.published_bytes.take(tenant, bytes, rate));
         let delay = for_requests.max(for_bytes).filter(|delay| !delay.is_zero())?;
         Some(Instant::now() + delay.min(DELAY_MAX))
+    }
+}
+
+/// Delays the publishes of one connection, for protocols whose clients expect delays and no refusals.
+///
+/// A publish waits until the previous one of its connection is paid, so the connections of a tenant take turns. The first one
+/// waits for all earlier publishes of the tenant.
+#[derive(Debug)]
+pub(crate) struct Throttle<'r> {
+    rates: &'r TenantRates,
+    paid_at: Mutex<Option<Instant>>,
+}
+
+impl<'r> Throttle<'r> {
+    pub fn new(rates: &'r TenantRates) -> Self {
+        Self { rates, paid_at: Mutex::default() }
+    }
+
+    /// How long the next publish has to wait, with the current quota. `None` if it may begin.
+    pub fn publish_delay(&self, broker: &BrokerClient) -> Option<Duration> {
+        let unpaid = Some(self.take_bytes(broker, 0)).filter(|unpaid| !unpaid.is_zero())?;
+        let now = Instant::now();
+        let paid_at = *self.paid_at().get_or_insert(now + unpaid);
+        (paid_at > now).then(|| (paid_at - now).min(unpaid).min(DELAY_MAX))
+    }
+
+    /// Counts a publish. Returns how long the next one will wait.
+    pub fn count_publish(&self, broker: &BrokerClient, bytes: usize) -> Duration {
+        let unpaid = self.take_bytes(broker, bytes);
+        *self.paid_at() = (!unpaid.is_zero()).then(|| Instant::now() + unpaid);
+        unpaid
+    }
+
+    /// How long the next request of the tenant will wait.
+    pub fn request_delay(&self, broker: &BrokerClient) -> Duration {
+        let Some((tenant, quota)) = broker.quota() else { return Duration::ZERO };
+        quota
+            .requests_per_second
+            .map_or(Duration::ZERO, |rate| self.rates.requests.take(tenant, 0, rate.into()))
+    }
+
+    fn take_bytes(&self, broker: &BrokerClient, bytes: usize) -> Duration {
+        let Some((tenant, quota)) = broker.quota() else { return Duration::ZERO };
+        let take = |rate| self.rates.published_bytes.take(tenant, bytes, rate);
+        quota.publish_bytes_per_second.map_or(Duration::ZERO, take)
+    }
+
+    fn paid_at(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        self.paid_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,7 +10,7 @@ use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::{Annotations, Topic};
-use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_core::topic::Name;
 
 use super::broker::{BrokerClient, BrokerReply};
 use super::caller::TopicAccess;
@@ -114,7 +114,6 @@ impl BrokerClient {
         settings: CreateTopic,
         annotations: Annotations,
     ) -> Result<ChangedTopic, Problem> {
-        self.check_changeable(name)?;
         let CreateTopic { partitions, retention, owner } = settings;
         let meta = self.handle.meta();
         let create = TopicAccess::Use(Verb::Create);
@@ -163,7 +162,6 @@ impl BrokerClient {
         retention: hcube_core::topic::Retention,
         annotations: Annotations,
     ) -> Result<ChangedTopic, Problem> {
-        self.check_changeable(name)?;
         let topic = self.topic(name, TopicAccess::Use(Verb::Create)).await?;
         let topic = TopicInfo { retention, groups: Vec::new(), ..TopicInfo::from(&topic) };
         self.put_topic(topic, false, annotations).await
@@ -205,7 +203,6 @@ impl BrokerClient {
     /// # Errors
     /// `invalid-argument` for fewer partitions; those of [`Self::fetch_topic`].
     pub async fn alter_topic(&self, name: &Name, patch: &PatchTopic) -> Result<ChangedTopic, Problem> {
-        self.check_changeable(name)?;
         // The patch is applied to the leader's values, because those of this peer may be old.
         let current = self.fetch_topic(name, TopicAccess::Use(Verb::Create)).await?;
         let retention = patch.retention.apply(current.retention.into()).into();
@@ -236,7 +233,6 @@ impl BrokerClient {
     /// # Errors
     /// Those of [`Self::with_topic`].
     pub async fn delete_topic(&self, name: &Name) -> Result<ChangedTopic, Problem> {
-        self.check_changeable(name)?;
         let delete = |topic: Arc<Topic>| async move {
             self.request(Request::DeleteTopic { name: topic.name.clone(), id: topic.id }).await
         };
@@ -245,23 +241,6 @@ impl BrokerClient {
         let topic = &changed.topic;
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;
         Ok(changed)
-    }
-}
-
-impl BrokerClient {
-    /// Only administrators change the topic that has the offsets of all Kafka clients.
-    ///
-    /// # Errors
-    /// `forbidden`.
-    fn check_changeable(&self, name: &Name) -> Result<(), Problem> {
-        if name.as_str() != KAFKA_GROUPS || self.caller.is_administrator() {
-            return Ok(());
-        }
-        let detail = format!(
-            "topic {name} has the offsets of all consumer groups of Kafka clients; to delete those of one group, use `hcube group \
-             delete`"
-        );
-        Err(Problem::new(Code::Forbidden, detail))
     }
 }
 

@@ -166,7 +166,7 @@ pub async fn put_token(cube: &TestHypercube, name: &str, token: &str, verb: &str
 
 /// Changes the access rules, and waits until all peers apply them.
 pub async fn change(cube: &TestHypercube, method: Method, path: &str, body: Value) {
-    let changed = send(cube.admin(1, method, path).body(body.to_string())).await;
+    let changed = send(cube.admin(1 % cube.peers.len(), method, path).body(body.to_string())).await;
     assert_eq!(changed.status, 200, "{path}: {}", changed.text());
     let version = changed.json()["version"].as_u64();
     for vertex in 0..cube.peers.len() {

@@ -1,17 +1,21 @@
 //! Kafka clients that reach all peers at one address, and their consumer groups over HTTP.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use hcube_core::record::{Record, kafka};
 use hcube_node::http::Config;
 use hcube_tls::tokio_rustls::TlsConnector;
+use kacrab_protocol::generated::fetch_request::FetchTopic;
 use kacrab_protocol::generated::{
-    ApiKey, FindCoordinatorRequestData, FindCoordinatorResponseData, ListGroupsRequestData,
-    ListGroupsResponseData, MetadataRequestData, MetadataResponseData, OffsetCommitRequestData,
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponseData, OffsetFetchRequestData,
-    OffsetFetchRequestGroup, OffsetFetchResponseData, RequestHeaderData, ResponseHeaderData,
+    ApiKey, ErrorCode, FetchRequestData, FetchResponseData, FindCoordinatorRequestData,
+    FindCoordinatorResponseData, ListGroupsRequestData, ListGroupsResponseData, MetadataRequestData,
+    MetadataResponseData, OffsetCommitRequestData, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponseData, OffsetFetchRequestData, OffsetFetchRequestGroup, OffsetFetchResponseData,
+    PartitionProduceData, ProduceRequestData, ProduceResponseData, RequestHeaderData, ResponseHeaderData,
     SaslAuthenticateRequestData, SaslAuthenticateResponseData, SaslHandshakeRequestData,
-    SaslHandshakeResponseData,
+    SaslHandshakeResponseData, TopicProduceData,
 };
 use kacrab_protocol::version::{request_header_version, response_header_version};
 use reqwest::Method;
@@ -19,7 +23,7 @@ use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::harness::{TOKEN, TestHypercube, eventually, send};
+use super::harness::{TIMEOUT, TOKEN, TestHypercube, eventually, send};
 
 /// Enough groups that each peer coordinates some.
 const GROUPS: usize = 12;
@@ -60,22 +64,36 @@ impl KafkaClient {
         host: &str,
         token: &str,
     ) -> Option<Self> {
+        let mut client = Self::with_tls(hypercube, address, host).await;
+        (client.log_in(token).await.expect("a response") == ErrorCode::None).then_some(client)
+    }
+
+    /// A connection without a login.
+    pub async fn with_tls(hypercube: &TestHypercube, address: SocketAddr, host: &str) -> Self {
         let ca = std::fs::read(hypercube.dir.path().join("ca.crt")).unwrap();
         let mut tls = hcube_tls::client_config(Some(&ca)).unwrap();
         tls.alpn_protocols.clear();
         let socket = TcpStream::connect(address).await.unwrap();
         let name = host.to_owned().try_into().unwrap();
         let connected = TlsConnector::from(std::sync::Arc::new(tls)).connect(name, socket).await;
-        let mut client = Self(Box::new(connected.unwrap()));
+        Self(Box::new(connected.unwrap()))
+    }
+
+    pub async fn choose_plain(&mut self, version: i16) {
         let plain = SaslHandshakeRequestData::default().with_mechanism("PLAIN".to_owned().into());
-        let write = |out: &mut BytesMut| plain.write(out, 1).unwrap();
-        let mut chosen = client.request(ApiKey::SaslHandshake, 1, write).await;
-        assert_eq!(SaslHandshakeResponseData::read(&mut chosen, 1).unwrap().error_code, 0);
+        let write = |out: &mut BytesMut| plain.write(out, version).unwrap();
+        let mut chosen = self.request(ApiKey::SaslHandshake, version, write).await;
+        assert_eq!(SaslHandshakeResponseData::read(&mut chosen, version).unwrap().error_code, 0);
+    }
+
+    /// `None` if the peer closes the connection without a response.
+    pub async fn log_in(&mut self, token: &str) -> Option<ErrorCode> {
+        self.choose_plain(1).await;
         let message = [b"\0user\0", token.as_bytes()].concat();
         let token = SaslAuthenticateRequestData::default().with_auth_bytes(message.into());
-        let mut accepted =
-            client.request(ApiKey::SaslAuthenticate, 2, |out| token.write(out, 2).unwrap()).await;
-        (SaslAuthenticateResponseData::read(&mut accepted, 2).unwrap().error_code == 0).then_some(client)
+        self.send(ApiKey::SaslAuthenticate, 2, |out| token.write(out, 2).unwrap()).await;
+        let mut response = self.try_receive(ApiKey::SaslAuthenticate, 2).await?;
+        Some(SaslAuthenticateResponseData::read(&mut response, 2).unwrap().error_code.into())
     }
 
     /// Sends a request and returns the body of the response.
@@ -90,22 +108,69 @@ impl KafkaClient {
         let header = header.with_request_api_version(version).with_client_id(Some("test".to_owned().into()));
         header.write(&mut request, request_header_version(key as i16, version)).unwrap();
         write(&mut request);
+        self.send_frame(&request).await;
+    }
+
+    pub async fn send_frame(&mut self, bytes: &[u8]) {
         let mut frame = BytesMut::new();
-        frame.put_u32(u32::try_from(request.len()).unwrap());
-        frame.extend_from_slice(&request);
+        frame.put_u32(u32::try_from(bytes.len()).unwrap());
+        frame.extend_from_slice(bytes);
         self.0.write_all(&frame).await.unwrap();
+        self.0.flush().await.unwrap();
+    }
+
+    /// `None` if the peer has closed the connection.
+    pub async fn receive_frame(&mut self) -> Option<Vec<u8>> {
+        let length =
+            tokio::time::timeout(TIMEOUT, self.0.read_u32()).await.expect("a response in time").ok()?;
+        let mut frame = vec![0; length as usize];
+        self.0.read_exact(&mut frame).await.unwrap();
+        Some(frame)
+    }
+
+    pub async fn is_closed(&mut self) -> bool {
+        self.receive_frame().await.is_none()
     }
 
     pub async fn receive(&mut self, key: ApiKey, version: i16) -> Bytes {
-        let length = self.0.read_u32().await.unwrap();
-        let mut response = vec![0; length as usize];
-        self.0.read_exact(&mut response).await.unwrap();
-        let mut response = Bytes::from(response);
-        ResponseHeaderData::read(&mut response, response_header_version(key as i16, version)).unwrap();
-        response
+        self.try_receive(key, version).await.expect("an open connection")
     }
 
-    async fn brokers(&mut self) -> Vec<(String, i32)> {
+    async fn try_receive(&mut self, key: ApiKey, version: i16) -> Option<Bytes> {
+        let mut response = Bytes::from(self.receive_frame().await?);
+        ResponseHeaderData::read(&mut response, response_header_version(key as i16, version)).unwrap();
+        Some(response)
+    }
+
+    /// Publishes a message. Returns the error code and the throttle time.
+    pub async fn publish(&mut self, topic: &str, partition: u16, value: &str) -> (ErrorCode, Duration) {
+        self.send_publish(topic, partition, value).await;
+        let response = ProduceResponseData::read(&mut self.receive(ApiKey::Produce, 9).await, 9).unwrap();
+        let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap());
+        (response.responses[0].partition_responses[0].error_code.into(), throttle)
+    }
+
+    pub async fn send_publish(&mut self, topic: &str, partition: u16, value: &str) {
+        let mut batch = Vec::new();
+        kafka::encode(&mut batch, 0, 0, &[Record { value: value.to_owned().into(), ..Record::default() }]);
+        let data =
+            PartitionProduceData::default().with_index(partition.into()).with_records(Some(batch.into()));
+        let topic =
+            TopicProduceData::default().with_name(topic.to_owned().into()).with_partition_data(vec![data]);
+        let request = ProduceRequestData::default().with_acks(-1).with_topic_data(vec![topic]);
+        self.send(ApiKey::Produce, 9, |out| request.write(out, 9).unwrap()).await;
+    }
+
+    /// The error code of a read from the beginning of partition 0.
+    pub async fn fetch_code(&mut self, topic: &str) -> ErrorCode {
+        let topic = FetchTopic::default().with_topic(topic.to_owned().into());
+        let request =
+            FetchRequestData::default().with_topics(vec![topic.with_partitions(vec![Default::default()])]);
+        let mut response = self.request(ApiKey::Fetch, 12, |out| request.write(out, 12).unwrap()).await;
+        FetchResponseData::read(&mut response, 12).unwrap().responses[0].partitions[0].error_code.into()
+    }
+
+    pub async fn brokers(&mut self) -> Vec<(String, i32)> {
         let all = MetadataRequestData::default().with_topics(None);
         let mut response = self.request(ApiKey::Metadata, 9, |out| all.write(out, 9).unwrap()).await;
         let metadata = MetadataResponseData::read(&mut response, 9).unwrap();
@@ -168,7 +233,7 @@ async fn the_last_of_many_commits_counts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_address_is_enough_for_all_peers() {
-    let shared_hosts = vec!["Localhost".to_owned()];
+    let shared_hosts = vec!["Localhost".parse().unwrap()];
     let hypercube = TestHypercube::with_tls(3, Config { shared_hosts, ..Config::default() }, |_| ()).await;
     let create = hypercube.request(0, Method::PUT, "/v1/topics/quakes").bearer_auth(TOKEN).body("{}");
     assert_eq!(send(create).await.status, 201);
@@ -205,8 +270,14 @@ async fn one_address_is_enough_for_all_peers() {
             OffsetFetchRequestGroup::default().with_group_id(group.clone().into()).with_topics(None)
         });
         let fetch = OffsetFetchRequestData::default().with_groups(wanted.collect());
-        let mut fetched = client.request(ApiKey::OffsetFetch, 8, |out| fetch.write(out, 8).unwrap()).await;
-        let fetched = OffsetFetchResponseData::read(&mut fetched, 8).unwrap().groups;
+        // On a busy machine, an election can move a coordinator.
+        let fetched = eventually("the offsets of all groups", async || {
+            let mut fetched =
+                client.request(ApiKey::OffsetFetch, 8, |out| fetch.write(out, 8).unwrap()).await;
+            let fetched = OffsetFetchResponseData::read(&mut fetched, 8).unwrap().groups;
+            fetched.iter().all(|group| group.error_code == 0).then_some(fetched)
+        })
+        .await;
         let offsets: Vec<i64> =
             fetched.iter().map(|group| group.topics[0].partitions[0].committed_offset).collect();
         assert_eq!(offsets, (0..GROUPS).map(|number| i64::try_from(number).unwrap()).collect::<Vec<_>>());

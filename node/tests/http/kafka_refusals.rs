@@ -17,7 +17,7 @@ use crate::tokens::{AUDIENCE, FakeApiServer};
 const TOPIC: &str = "shop.orders";
 
 /// Every request about a topic, and the right that it needs.
-const WAYS: [(ApiKey, Required); 12] = [
+pub const WAYS: [(ApiKey, Required); 12] = [
     (ApiKey::Metadata, Required::AnyRight),
     (ApiKey::DescribeConfigs, Required::AnyRight),
     (ApiKey::DescribeLogDirs, Required::AnyRight),
@@ -33,7 +33,7 @@ const WAYS: [(ApiKey, Required); 12] = [
 ];
 
 /// Sends a request about the topic, and returns its error code.
-async fn attempt(client: &mut KafkaClient, key: ApiKey) -> i16 {
+pub async fn attempt(client: &mut KafkaClient, key: ApiKey) -> i16 {
     macro_rules! call {
         ($version:literal, $request:expr, $response:ident) => {{
             let mut bytes = client.request(key, $version, |out| $request.write(out, $version).unwrap()).await;

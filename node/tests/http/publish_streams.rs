@@ -28,7 +28,11 @@ impl Stream {
         let response = request.header("upgrade", PROTOCOL).send().await.unwrap();
         assert_eq!(response.status().as_u16(), 101);
         assert_eq!(response.headers()["upgrade"], PROTOCOL);
-        Self { connection: response.upgrade().await.unwrap(), frames: FrameReader::default() }
+        Self::new(response.upgrade().await.unwrap())
+    }
+
+    pub fn new(connection: Upgraded) -> Self {
+        Self { connection, frames: FrameReader::default() }
     }
 
     pub async fn send(&mut self, number: u32, topic: &str, partition: u16, batch: &[u8]) {
