@@ -1313,8 +1313,13 @@ spec:
                         type: string
                       description: Annotations of the Service, for example for a load balancer. They cannot replace annotations of the operator.
                       type: object
+                    externalAddress:
+                      description: The address that Kafka clients outside the cluster are sent to, as `host:port`. By default, they get the name that they have called or the first IP address of `hosts`, with the node port or port 8000 of a load balancer. Set it to choose among several IP addresses, or if a proxy has another port. A change restarts the peers one at a time.
+                      maxLength: 259
+                      nullable: true
+                      type: string
                     nodePort:
-                      description: The port of every node. By default, Kubernetes chooses one.
+                      description: The port of every node. By default, Kubernetes chooses one. With the type NodePort and `hosts`, a change restarts the peers one at a time.
                       maximum: 65535.0
                       minimum: 1.0
                       nullable: true
@@ -1331,6 +1336,8 @@ spec:
                   x-kubernetes-validations:
                     - message: service.nodePort requires service.type NodePort or LoadBalancer
                       rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
+                    - message: service.externalAddress must be a host and a port, such as kafka.example.org:9092 or 192.0.2.7:30080
+                      rule: "!has(self.externalAddress) || self.externalAddress.matches('^([A-Za-z0-9][-A-Za-z0-9.]*|\\\\[[0-9A-Fa-f:.]+\\\\]):[1-9][0-9]{0,4}$')"
                 slots:
                   default: 64
                   description: Number of slots. Each slot is a replicated log, and all topics share the slots. A power of two. Cannot be changed after the hypercube was created.
@@ -1473,6 +1480,11 @@ spec:
                   minimum: 0.0
                   nullable: true
                   type: integer
+                externalAddresses:
+                  description: Addresses for clients outside the Kubernetes cluster, as `host:port`.
+                  items:
+                    type: string
+                  type: array
                 featureLevel:
                   description: Current feature level of the cluster. `spec.featureLevel` cannot be lower.
                   minimum: 0.0

@@ -1,8 +1,9 @@
-# Three peers with access from outside the Kubernetes cluster, at port 30080 of every node. Peers only accept requests for
-# known hosts, so add the host names and addresses that your clients use to `hosts`, without ports.
+# Three peers with access from outside the Kubernetes cluster, at port 30080 of every node, for HTTP and Kafka clients. Peers
+# only accept requests for known hosts, so add the host names and addresses that your clients use to `hosts`, without ports.
+# `hcube k8s status` prints the addresses for clients.
 #
 # For a load balancer, set `type: LoadBalancer`, remove nodePort and add its name or address to `hosts`. For an Ingress, keep
-# the type ClusterIP.
+# the type ClusterIP. If a proxy before the Service has another port, set `service.externalAddress: HOST:PORT`.
 apiVersion: hcube.dev/v1alpha1
 kind: Hypercube
 metadata:

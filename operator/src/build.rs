@@ -1,5 +1,6 @@
 //! Builds the Kubernetes objects of a Hypercube from a valid spec and a plan. Pure.
 
+mod external;
 mod image_version;
 mod network;
 mod pod;
@@ -21,6 +22,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::names::{DIGEST_ANNOTATION, ObjectNames};
+pub use external::ExternalAccess;
 
 /// Settings of the operator that apply to all Hypercubes.
 #[derive(Debug, Clone)]
@@ -41,6 +43,7 @@ pub struct BuildInput<'i> {
     pub spec: &'i HypercubeSpec,
     pub owner: &'i OwnerReference,
     pub defaults: &'i BuildDefaults,
+    pub external: &'i ExternalAccess,
     /// See [`crate::secrets::HypercubeSecrets::version`].
     pub secrets_version: &'i str,
     /// Pods of the StatefulSet.
@@ -65,6 +68,8 @@ pub struct HypercubeObjects {
     /// `None` if `spec.networkPolicy.enabled` is false.
     pub network_policy: Option<NetworkPolicy>,
     pub stateful_set: StatefulSet,
+    /// Whether the StatefulSet lacks the node port. Pods of it would be restarted a moment later.
+    pub awaits_node_port: bool,
 }
 
 #[must_use]
@@ -76,6 +81,7 @@ pub fn objects(input: BuildInput<'_>) -> HypercubeObjects {
         disruption_budget: with_digest(disruption_budget(input)),
         network_policy: network::policy(input).map(with_digest),
         stateful_set: with_digest(stateful_set::stateful_set(input)),
+        awaits_node_port: input.external.awaits_node_port,
     }
 }
 

@@ -47,9 +47,19 @@ pub(crate) async fn apply_objects(
     if let Some(policy) = &objects.network_policy {
         applier.apply(&stores.policies, policy).await;
     }
-    applier.apply(&stores.stateful_sets, &objects.stateful_set).await;
+    if !objects.awaits_node_port {
+        applier.apply(&stores.stateful_sets, &objects.stateful_set).await;
+    }
     let ObjectApplier { created, mut changed, failures: mut notices, .. } = applier;
     let set = format!("StatefulSet {}", input.names.stateful_set());
+    if objects.awaits_node_port {
+        let message = format!("waiting for the node port of Service {}", input.names.client_service());
+        notices.push(Notice {
+            severity: Severity::Progressing,
+            reason: rollout_progress::ROLLING_UPDATE,
+            message,
+        });
+    }
     if created.contains(&set) || changed.contains(&set) {
         // The pods were observed before this change, so without this notice the status would report a finished rollout.
         let message = format!("the {set} has changed, its pods will follow");

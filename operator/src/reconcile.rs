@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use hcube_crd::{Hypercube, HypercubeSpec, HypercubeStatus, conditions};
 use kube::runtime::controller::Action;
 
-use crate::build::{self, BuildInput};
+use crate::build::{self, BuildInput, ExternalAccess};
 use crate::context::Context;
 use crate::error::Error;
 use crate::plan::{Notice, PlanInput, ReconcilePlan, Severity};
@@ -75,6 +75,7 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
     let input = PlanInput { names: &names, spec: &hypercube.spec, status: &before, observed: &observed };
     let mut plan = plan::plan(input);
     let mut record = BootstrapRecord::from_status(&before);
+    let mut external_addresses = before.external_addresses.clone();
     if let Some(reason) = pause {
         // The peers keep running, and the status still reports their state.
         plan.pause(reason);
@@ -88,11 +89,15 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
         let rotated = store::rotate(context, hypercube, input, &secrets, &mut decisions).await;
         let rotation_error = rotated.map(|rotated| secrets = rotated).err();
         let set = context.stores.stateful_set_of(&names).filter(|_| record.bootstrapped);
+        let external =
+            ExternalAccess::new(&hypercube.spec, context.stores.client_service_of(&names).as_deref());
+        external_addresses = external.addresses();
         let objects = build::objects(BuildInput {
             names: &names,
             spec: &hypercube.spec,
             owner: &build::owner_reference(hypercube),
             defaults: &context.defaults,
+            external: &external,
             secrets_version: &secrets.version(),
             replicas: plan.replicas,
             storage: &plan.storage.0,
@@ -118,6 +123,7 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
     context.events.problems(hypercube, &plan.notices).await;
     let mut next = status::compute(input, record, &secrets, hypercube.metadata.generation);
     next.operator = Some(context.operator.clone());
+    next.external_addresses = external_addresses;
     // After a timeout, the lists of topics keep their value.
     let update = orphans::update(context, hypercube, input, &peers, &mut next);
     let _elapsed = tokio::time::timeout(TOPICS_TIMEOUT, update).await;

@@ -44,6 +44,11 @@ impl Stores {
         self.stateful_sets.get(&ObjectRef::new(names.stateful_set()).within(&names.namespace))
     }
 
+    #[must_use]
+    pub fn client_service_of(&self, names: &ObjectNames) -> Option<Arc<Service>> {
+        self.services.get(&ObjectRef::new(names.client_service()).within(&names.namespace))
+    }
+
     /// Returns the HypercubeTopics of a Hypercube, from all namespaces.
     #[must_use]
     pub fn topics_of(&self, names: &ObjectNames) -> Vec<Arc<HypercubeTopic>> {

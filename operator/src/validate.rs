@@ -2,7 +2,7 @@
 //! rules cannot express.
 
 use hcube_core::{feature, limits};
-use hcube_crd::hypercube::{NamespacesFrom, Resources, ServiceType, host};
+use hcube_crd::hypercube::{NamespacesFrom, Resources, ServiceType, host, host_and_port};
 use hcube_crd::{Amount, HypercubeSpec};
 
 const STORAGE_BYTES_MIN: u64 = 256 << 20;
@@ -63,6 +63,11 @@ pub fn errors(spec: &HypercubeSpec) -> Vec<String> {
     check(
         port.is_none() || spec.service.kind != ServiceType::ClusterIP,
         "service.nodePort requires service.type NodePort or LoadBalancer".into(),
+    );
+    let address = spec.service.external_address.as_deref();
+    check(
+        address.is_none_or(|address| host_and_port(address).is_some()),
+        format!("service.externalAddress must be a host and a port, not {:?}", address.unwrap_or_default()),
     );
     errors.extend(resource_errors(&spec.resources));
     let invalid_hosts = spec.hosts.iter().filter(|text| host(text).is_none());
@@ -128,6 +133,7 @@ mod tests {
             (json!({"allowedNamespaces": {"from": "Selector"}}), "allowedNamespaces.selector"),
             (json!({"hosts": ["good.example", "bad.example:80"]}), "hosts"),
             (json!({"service": {"nodePort": 30080}}), "service.nodePort"),
+            (json!({"service": {"externalAddress": "a.example:70000"}}), "service.externalAddress"),
         ] {
             let errors = errors_of(spec.clone());
             assert!(errors.len() == 1 && errors[0].starts_with(field), "{spec}: {errors:?}");

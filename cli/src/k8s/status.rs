@@ -3,8 +3,8 @@
 use hcube_cli_common::output::{Output, Table};
 use hcube_crd::Hypercube;
 use hcube_crd::conditions::{DEGRADED, READY, STALLED};
-use hcube_crd::hypercube::{HypercubeMemberState, SlotsStatus};
-use hcube_crd::names::ObjectNames;
+use hcube_crd::hypercube::{HypercubeMemberState, ServiceType, SlotsStatus};
+use hcube_crd::names::{CLIENT_PORT, ObjectNames};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Serialize;
 
@@ -22,6 +22,10 @@ struct K8sStatus {
     replication: u8,
     feature_level: Option<u32>,
     slots: Option<SlotsStatus>,
+    /// Addresses for clients outside the Kubernetes cluster, as `host:port`.
+    external_addresses: Vec<String>,
+    #[serde(skip)]
+    service: ServiceType,
     /// Whether the operator has processed the latest change of the resource.
     observed: bool,
     conditions: Vec<Condition>,
@@ -100,6 +104,8 @@ fn status(hypercube: &Hypercube, pods: &[Pod]) -> K8sStatus {
         replication: reported.replication_factor.unwrap_or(hypercube.spec.replication_factor),
         feature_level: reported.feature_level,
         slots: reported.slots,
+        external_addresses: reported.external_addresses,
+        service: hypercube.spec.service.kind,
         observed: reported.observed_generation.is_some()
             && reported.observed_generation == hypercube.metadata.generation,
         conditions: conditions.collect(),
@@ -142,8 +148,26 @@ fn render(status: &K8sStatus) -> String {
             .push_str(&format!("├─ {total} slots, {under_replicated} under-replicated, {moving} moving\n")),
         None => text.push_str("├─ no slots yet\n"),
     }
+    text.push_str(&format!("├─ from outside the cluster: {}\n", external_access(status)));
     branch(&mut text, "peers", &peers(&status.peers), true);
     text
+}
+
+/// The addresses that HTTP and Kafka clients outside the cluster use, or the step that gives them one.
+fn external_access(status: &K8sStatus) -> String {
+    let K8sStatus { name, namespace, external_addresses, .. } = status;
+    match status.service {
+        _ if !external_addresses.is_empty() => external_addresses.join(", "),
+        ServiceType::ClusterIP => {
+            format!(
+                "localhost:{CLIENT_PORT} with `kubectl -n {namespace} port-forward service/{name} {CLIENT_PORT}`"
+            )
+        }
+        ServiceType::NodePort => "no address yet; add the name or IP address of a node to spec.hosts".into(),
+        ServiceType::LoadBalancer => {
+            "no address yet; add the name or IP address of the load balancer to spec.hosts".into()
+        }
+    }
 }
 
 fn branch(text: &mut String, title: &str, table: &Table, is_last: bool) {
@@ -233,6 +257,17 @@ pub mod tests {
         assert_eq!(row("01"), "01 up 2 64 a demo-1 ending 2 worker");
         assert_eq!(row("10"), "10 down 3 64 a - missing - -");
         assert_eq!(row("-  "), "- none - - - demo-3 not ready 2 worker");
+    }
+
+    #[test]
+    fn clients_outside_get_an_address_or_the_next_step() {
+        let mut hypercube = hypercube();
+        let shown = |hypercube: &Hypercube| external_access(&status(hypercube, &[]));
+        assert!(shown(&hypercube).contains("-n shop port-forward service/demo 8000"));
+        hypercube.spec.service.kind = ServiceType::NodePort;
+        assert!(shown(&hypercube).contains("spec.hosts"));
+        hypercube.status.as_mut().unwrap().external_addresses = vec!["192.0.2.7:30080".into()];
+        assert_eq!(shown(&hypercube), "192.0.2.7:30080");
     }
 
     #[test]

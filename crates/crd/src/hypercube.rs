@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use access::{AccessSettings, NamespaceQuota, PreviousCa, QuotaSettings, TlsSettings, TokenIssuer};
 pub use pods::{NetworkPolicySettings, PodTemplate, PullSecret, Resources, Scheduling, SpreadPolicy};
-pub use service::{ServiceSettings, ServiceType, ends_in_number, host};
+pub use service::{ServiceSettings, ServiceType, ends_in_number, host, host_and_port};
 pub use status::{
     HypercubeMember, HypercubeMemberState, HypercubeStatus, ManagedTopic, OrphanedTopic, RotationStatus,
     SlotsStatus,

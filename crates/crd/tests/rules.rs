@@ -54,6 +54,8 @@ fn valid_hypercubes_are_accepted() {
         json!({"allowedNamespaces": {"from": "Selector", "selector": {"matchLabels": {"a": "b"}}}}),
         json!({"service": {"type": "ClusterIP"}, "hosts": ["hcube.example", "192.0.2.7", "2001:db8::7"]}),
         json!({"service": {"type": "NodePort", "nodePort": 30080}}),
+        json!({"service": {"type": "ClusterIP", "externalAddress": "kafka.example:9092"}}),
+        json!({"service": {"type": "NodePort", "externalAddress": "[2001:db8::7]:30080"}}),
         json!({"featureLevel": 1}),
         json!({"featureLevel": 7}),
     ] {
@@ -75,6 +77,7 @@ fn invalid_hypercubes_are_rejected() {
         (json!({"allowedNamespaces": {"from": "Selector"}}), "allowedNamespaces.selector"),
         (json!({"allowedNamespaces": {"from": "All", "selector": {}}}), "allowedNamespaces.selector"),
         (json!({"service": {"type": "ClusterIP", "nodePort": 30080}}), "service.nodePort"),
+        (json!({"service": {"type": "NodePort", "externalAddress": "a.example"}}), "service.externalAddress"),
         (json!({"hosts": ["a.example:80"]}), "hosts"),
         (json!({"hosts": ["a.example", "http://b.example"]}), "hosts"),
         (json!({"hosts": [""]}), "hosts"),

@@ -1,10 +1,10 @@
 //! The pod template of the peers. It meets the Pod Security Standard *restricted*.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use hcube_crd::Amount;
-use hcube_crd::hypercube::{Resources, ends_in_number, host};
+use hcube_crd::hypercube::{Resources, ends_in_number};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, LocalObjectReference,
     ObjectFieldSelector, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements,
@@ -190,22 +190,8 @@ fn hosts(input: BuildInput<'_>) -> String {
     hosts.push(peer_host(names));
     // The name of a namespace can be a number.
     hosts.retain(|host| !ends_in_number(host));
-    hosts.extend(outside_hosts(input));
+    hosts.extend(input.external.hosts());
     hosts.join(",")
-}
-
-/// The host names and addresses that clients outside the cluster use.
-fn outside_hosts(input: BuildInput<'_>) -> BTreeSet<String> {
-    input.spec.hosts.iter().filter_map(|text| host(text)).collect()
-}
-
-/// Returns the host names that stand for all peers together. `localhost` is that of `kubectl port-forward`. A peer cannot tell
-/// which address a client has called.
-fn shared_hosts(input: BuildInput<'_>) -> String {
-    let mut hosts = outside_hosts(input);
-    hosts.retain(|host| host.parse::<IpAddr>().is_err());
-    hosts.insert("localhost".to_owned());
-    hosts.into_iter().collect::<Vec<_>>().join(",")
 }
 
 /// Fully qualified DNS name of the pod. Kubernetes replaces the variable.
@@ -240,10 +226,11 @@ fn environment(input: BuildInput<'_>) -> Vec<EnvVar> {
         variable("HCUBE_AUDIENCE", names.audience()),
         variable("HCUBE_HOME_NAMESPACE", names.namespace.clone()),
         variable("HCUBE_HOSTS", hosts(input)),
-        variable("HCUBE_SHARED_HOSTS", shared_hosts(input)),
+        variable("HCUBE_SHARED_HOSTS", input.external.shared_hosts()),
         variable("HCUBE_SHUTDOWN_DELAY_MS", SHUTDOWN_DELAY_MS.to_string()),
         variable("HCUBE_LOG_JSON", "true".into()),
     ];
+    variables.extend(input.external.announced().map(|address| variable("HCUBE_ANNOUNCED_ADDRESS", address)));
     if input.spec.tls.secret_name.is_some() {
         variables.push(variable("HCUBE_CERTIFICATE_DIR", CERTIFICATE_PATH.into()));
     }

@@ -7,7 +7,7 @@ use hcube_crd::manifest::to_yaml;
 use hcube_crd::{Hypercube, HypercubeSpec};
 use serde_json::{Value, json};
 
-use super::{BuildDefaults, BuildInput, objects, owner_reference};
+use super::{BuildDefaults, BuildInput, ExternalAccess, objects, owner_reference};
 use crate::names::ObjectNames;
 
 /// Returns all objects as JSON.
@@ -32,6 +32,7 @@ fn build_for(spec: Value, is_openshift: bool) -> Vec<Value> {
         spec: &spec,
         owner: &owner_reference(&hypercube),
         defaults: &defaults,
+        external: &ExternalAccess::new(&spec, None),
         secrets_version: "0.Settled",
         replicas: 3,
         storage: "10Gi",
@@ -95,7 +96,8 @@ fn spec_with_all_fields_matches_golden_file() {
         },
         "limits": {"segmentBytes": 16_777_216},
         "featureLevel": 1,
-        "service": {"type": "LoadBalancer", "annotations": {"balancer.example/class": "b"}, "nodePort": 30_080},
+        "service": {"type": "LoadBalancer", "annotations": {"balancer.example/class": "b"}, "nodePort": 30_080,
+            "externalAddress": "kafka.example:9092"},
         "hosts": ["Hcube.example", "192.0.2.7", "2001:DB8::7"],
         "networkPolicy": {"enabled": true, "clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]},
         "access": {"issuers": [{"url": "https://ci.example"}, {"url": "https://dex.example/a", "audience": "hcube"}]},

@@ -190,7 +190,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    hcube.dev/digest: bd80101dd85f6540
+    hcube.dev/digest: 432c38c1a73dbbc6
   labels:
     app.kubernetes.io/component: peer
     app.kubernetes.io/instance: demo
@@ -266,13 +266,15 @@ spec:
             - name: HCUBE_HOME_NAMESPACE
               value: shop
             - name: HCUBE_HOSTS
-              value: demo,demo.shop,demo.shop.svc,demo.shop.svc.cluster.local,$(POD_NAME).demo-peers,$(POD_NAME).demo-peers.shop,$(POD_NAME).demo-peers.shop.svc,$(POD_NAME).demo-peers.shop.svc.cluster.local,192.0.2.7,2001:db8::7,hcube.example
+              value: demo,demo.shop,demo.shop.svc,demo.shop.svc.cluster.local,$(POD_NAME).demo-peers,$(POD_NAME).demo-peers.shop,$(POD_NAME).demo-peers.shop.svc,$(POD_NAME).demo-peers.shop.svc.cluster.local,192.0.2.7,2001:db8::7,hcube.example,kafka.example
             - name: HCUBE_SHARED_HOSTS
-              value: hcube.example,localhost
+              value: 192.0.2.7:9092,[2001:db8::7]:9092,hcube.example:9092,kafka.example:9092,localhost
             - name: HCUBE_SHUTDOWN_DELAY_MS
               value: "5000"
             - name: HCUBE_LOG_JSON
               value: "true"
+            - name: HCUBE_ANNOUNCED_ADDRESS
+              value: kafka.example:9092
             - name: HCUBE_CERTIFICATE_DIR
               value: /certificate
             - name: HCUBE_ISSUERS

@@ -17,6 +17,9 @@ const LABEL_LENGTH_MAX: usize = 63;
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.nodePort) || self.type != 'ClusterIP'")
     .message("service.nodePort requires service.type NodePort or LoadBalancer"))]
+#[x_kube(validation = Rule::new("!has(self.externalAddress) || \
+    self.externalAddress.matches('^([A-Za-z0-9][-A-Za-z0-9.]*|\\\\[[0-9A-Fa-f:.]+\\\\]):[1-9][0-9]{0,4}$')")
+    .message("service.externalAddress must be a host and a port, such as kafka.example.org:9092 or 192.0.2.7:30080"))]
 pub struct ServiceSettings {
     /// ClusterIP accepts connections from inside the Kubernetes cluster. NodePort also accepts them at a port of every
     /// node, and LoadBalancer also at an external address. Add the external host names and addresses to `hosts`.
@@ -25,10 +28,17 @@ pub struct ServiceSettings {
     /// Annotations of the Service, for example for a load balancer. They cannot replace annotations of the operator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// The port of every node. By default, Kubernetes chooses one.
+    /// The port of every node. By default, Kubernetes chooses one. With the type NodePort and `hosts`, a change restarts the
+    /// peers one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub node_port: Option<u16>,
+    /// The address that Kafka clients outside the cluster are sent to, as `host:port`. By default, they get the name that
+    /// they have called or the first IP address of `hosts`, with the node port or port 8000 of a load balancer. Set it to
+    /// choose among several IP addresses, or if a proxy has another port. A change restarts the peers one at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 259))]
+    pub external_address: Option<String>,
 }
 
 /// Type of the Service.
@@ -84,6 +94,17 @@ pub fn host(text: &str) -> Option<String> {
     (is_name && !ends_in_number(text)).then(|| text.to_ascii_lowercase())
 }
 
+/// Splits `host:port` or `[v6]:port`, and normalizes the [`host`]. Returns `None` if a part is missing or invalid.
+#[must_use]
+pub fn host_and_port(text: &str) -> Option<(String, u16)> {
+    let (name, port) = text.rsplit_once(':')?;
+    let name = match name.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').filter(|address| address.contains(':'))?,
+        None => Some(name).filter(|name| !name.contains(':'))?,
+    };
+    Some((host(name)?, port.parse().ok().filter(|port| *port > 0)?))
+}
+
 /// Whether the last label has only digits. Such a name cannot be in a URL or certificate, because it could be an IP
 /// address.
 #[must_use]
@@ -94,6 +115,16 @@ pub fn ends_in_number(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_has_a_host_and_a_port() {
+        assert_eq!(host_and_port("Kafka.example:9092"), Some(("kafka.example".into(), 9092)));
+        assert_eq!(host_and_port("[2001:DB8::7]:443"), Some(("2001:db8::7".into(), 443)));
+        for invalid in ["a.example", "a.example:", "a:0", "a:65536", ":80", "2001:db8::7", "[a]:80", "a,b:80"]
+        {
+            assert_eq!(host_and_port(invalid), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn host_is_a_name_or_an_address() {

@@ -42,6 +42,9 @@ pub struct HypercubeStatus {
     /// Current feature level of the cluster. `spec.featureLevel` cannot be lower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
+    /// Addresses for clients outside the Kubernetes cluster, as `host:port`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub external_addresses: Vec<String>,
     /// Peers of the cluster, by vertex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<HypercubeMember>,

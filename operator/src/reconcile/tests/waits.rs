@@ -169,3 +169,20 @@ async fn pod_of_a_drained_node_waits_for_its_volume() {
     assert_eq!(fixture.reconcile().await, [STATUS]);
     assert_complete(&mut fixture).await;
 }
+
+#[tokio::test]
+async fn peers_restart_once_for_the_node_port_that_kubernetes_chooses() {
+    let mut fixture = settled(json!({})).await;
+    set(&fixture, "service", json!({"type": "NodePort"}));
+    set(&fixture, "hosts", json!(["192.0.2.7"]));
+    let writes = assert_pending(&mut fixture, None).await;
+    assert!(!writes.iter().any(|write| write.contains("statefulsets")), "{writes:?}");
+    assert_pending(&mut fixture, None).await;
+    let set = fixture.context.stores.stateful_set_of(&fixture.names).unwrap();
+    assert!(json!(set.spec).to_string().contains("192.0.2.7:31000,localhost"));
+    for ordinal in [2, 1, 0] {
+        restart(&mut fixture, ordinal).await;
+    }
+    assert_complete(&mut fixture).await;
+    assert_eq!(fixture.hypercube().status.unwrap().external_addresses, ["192.0.2.7:31000"]);
+}
