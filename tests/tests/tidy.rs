@@ -1,5 +1,7 @@
 //! House rules that a test can check. A failure lists all violations with what to do.
 
+#[path = "tidy/builds.rs"]
+mod builds;
 #[path = "tidy/docs.rs"]
 mod docs;
 #[path = "tidy/modules.rs"]
