@@ -22,8 +22,10 @@ use crate::service::caller::Caller;
 use crate::service::connection::SharedAddress;
 use crate::service::ending::is_refusal;
 
-/// A request waits this long while its client exceeds a limit, before the connection is closed.
+/// A request waits this long while the peer is not ready or overloaded, before the connection is closed.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same while the client exceeds a limit, which another peer would not change. Clients give a request up after this time.
+const QUOTA_TIMEOUT: Duration = Duration::from_secs(30);
 /// A login with an unknown token waits this long for new access rules. The token may have been created a moment ago, through
 /// another peer.
 const NEW_TOKEN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -149,7 +151,7 @@ impl<'c> KafkaLogin<'c> {
 
     /// While the client exceeds a limit, the connection waits, as Kafka's clients expect.
     async fn admit_token(&self, token: &[u8]) -> Result<Session, Problem> {
-        let deadline = Instant::now() + ADMISSION_TIMEOUT;
+        let began = Instant::now();
         loop {
             let problem = match self.service.admit(token, self.client).await {
                 // An invitation only lets a server join.
@@ -162,14 +164,13 @@ impl<'c> KafkaLogin<'c> {
                 Ok(session) => return Ok(session),
                 Err(problem) => problem,
             };
-            let delay = match problem.code {
-                Code::TooManyRequests | Code::Overloaded | Code::NotReady => problem.retry_after_ms,
-                _ => None,
+            let wait_max = match problem.code {
+                Code::TooManyRequests => QUOTA_TIMEOUT,
+                Code::Overloaded | Code::NotReady => ADMISSION_TIMEOUT,
+                _ => return Err(problem),
             };
-            let Some(delay) = delay.map(Duration::from_millis) else { return Err(problem) };
-            if Instant::now() + delay > deadline {
-                return Err(problem);
-            }
+            let delay = problem.retry_after_ms.map(Duration::from_millis);
+            let delay = delay.filter(|delay| began.elapsed() + *delay <= wait_max).ok_or(problem)?;
             sleep(delay).await;
         }
     }

@@ -59,14 +59,18 @@ async fn a_wrong_token_gets_an_error_and_ends_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logins_above_the_quota_are_not_wrong_passwords() {
-    let cube = start(1, Config::default()).await;
+async fn temporary_problems_are_not_wrong_passwords() {
+    let mut cube = start(1, Config::default()).await;
     let token = create_token(&cube, "busy", &["*"]).await;
     let quotas = json!({"tenants": {"token:busy": {"requests_per_second": 1}}});
     change(&cube, Method::PUT, "/v1/access", json!({"namespaces": [], "grants": {}, "quotas": quotas})).await;
-    let codes = join_all((0..30).map(async |_| open(&cube).await.log_in(&token).await)).await;
-    assert!(codes.iter().flatten().all(|code| *code == ErrorCode::None), "{codes:?}");
-    assert!(codes.contains(&None) && codes.contains(&Some(ErrorCode::None)), "{codes:?}");
+    // This peer belongs to no hypercube.
+    cube.start().await;
+    let mut early = KafkaClient::with_tls(&cube, cube.peers[1].server.client_address(), "127.0.0.1").await;
+    let above_quota = join_all((0..14).map(async |_| open(&cube).await.log_in(&token).await));
+    let (above_quota, early) = tokio::join!(above_quota, early.log_in(TOKEN));
+    assert_eq!(above_quota, [Some(ErrorCode::None); 14]);
+    assert_eq!(early, None, "the connection is closed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
