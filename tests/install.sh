@@ -39,6 +39,19 @@ install_header() {
     [[ -e /usr/include/$1 ]] || install_command "$@"
 }
 
+# install_from_conda DIRECTORY PACKAGE=VERSION=BUILD...: puts these builds of conda-forge below DIRECTORY, without their
+# dependencies. Fails without micromamba, on other processors than x86-64, and if the download fails. Callers then build from source.
+install_from_conda() {
+    local directory=$1
+    shift
+    [[ "$(cat "$directory/.packages" 2>/dev/null)" != "$*" ]] || return 0
+    command -v micromamba >/dev/null && [[ $(uname -sm) == 'Linux x86_64' ]] || return
+    echo "$0: installing $* from conda-forge" >&2
+    rm -rf "$directory"
+    micromamba create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix "$directory" "$@" >&2 || return
+    printf '%s\n' "$*" >"$directory/.packages"
+}
+
 # extract_command COMMAND PACKAGE DIRECTORY: puts one program of a Debian package into a directory, if it is not on the path. The
 # package is not installed, so that it starts no service.
 extract_command() {
