@@ -41,8 +41,6 @@ func main() {
 		}
 	case "kubeadm":
 		exitOn(kubeadm.Run())
-	case "kindnetd":
-		exitOn(podNetwork(ctx))
 	default:
 		exitOn(fmt.Errorf("called as %q, which is no Kubernetes program", name))
 	}

@@ -1,3 +1,4 @@
+// Command kindnetd connects the pods of a node with those of the other nodes.
 package main
 
 import (
@@ -24,6 +25,13 @@ const (
 ]}
 `
 )
+
+func main() {
+	if err := podNetwork(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
 
 // podNetwork does what kind's own kindnetd does, less network policies: it gives this node's pods addresses and keeps a
 // route to the pods of every other node, for as long as it runs.
