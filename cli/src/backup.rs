@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
 use hcube_api::groups::GroupDescription;
-use hcube_api::topics::TopicDescription;
+use hcube_api::topics::{MessageBytes, TopicDescription};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, grouped, message_count};
@@ -32,6 +32,7 @@ const ATTEMPTS: u32 = 3;
 /// What a topic had when the backup began.
 struct Snapshot {
     topic: TopicDescription,
+    max_message_bytes: Option<MessageBytes>,
     groups: Vec<GroupDescription>,
 }
 
@@ -71,7 +72,8 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
 /// Describes the groups before the topic, so that no position is after the end.
 async fn take_snapshot(client: &Client, name: &Name) -> anyhow::Result<Snapshot> {
     let groups = client.groups(name).await?;
-    Ok(Snapshot { topic: snapshot::describe(client, name).await?, groups })
+    let details = snapshot::details(client, name).await?;
+    Ok(Snapshot { topic: details.topic, max_message_bytes: details.max_message_bytes, groups })
 }
 
 /// Whether a topic was deleted meanwhile that the user did not name.
@@ -161,13 +163,17 @@ impl Backup<'_> {
                 snapshot = take_snapshot(&self.client, &name).await?;
             };
             let Some(partitions) = partitions else { continue };
-            let Snapshot { topic: TopicDescription { name, owner, retention, read_replicas, .. }, groups } =
-                snapshot;
+            let Snapshot {
+                topic: TopicDescription { name, owner, retention, read_replicas, .. },
+                max_message_bytes,
+                groups,
+            } = snapshot;
             written.push(TopicBackup {
                 name,
                 file: file_name,
                 owner,
                 retention,
+                max_message_bytes,
                 read_replicas,
                 partitions,
                 groups,

@@ -50,7 +50,7 @@ struct Acknowledged {
 /// Runs the command.
 pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     let client = connection.builder()?.retry_timeout(args.timeout.min(RETRY_TIMEOUT)).build()?;
-    let input = Input::open(&args, Box::new(|notice: &str| print_info(notice)))?;
+    let mut input = Input::open(&args, Box::new(|notice: &str| print_info(notice)))?;
     let mut builder = client.producer(&args.topic).delivery_timeout(args.timeout);
     if let Some(name) = &args.producer {
         builder = builder.name(name);
@@ -70,6 +70,7 @@ pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) ->
         output.info("enter one message per line; Ctrl-D ends the input");
     }
     let producer = builder.build().await?;
+    input.set_bytes_max(producer.message_bytes_max())?;
     let bar = output.progress_bar(count, "messages");
     let waiting_since = Cell::new(None);
     let mut publisher = Publisher {

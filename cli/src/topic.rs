@@ -5,7 +5,8 @@ use std::cmp::Ordering;
 use hcube_api::Code;
 use hcube_api::messages::Start;
 use hcube_api::topics::{
-    CreateTopic, PatchRetention, PatchTopic, PurgeTopic, RetentionPolicy, TopicDescription, TopicSummary,
+    CreateTopic, NewTopic, PatchRetention, PatchTopic, PurgeTopic, RetentionPolicy, TopicDescription,
+    TopicDetails, TopicPatch, TopicSummary,
 };
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table, grouped, message_count};
@@ -24,6 +25,7 @@ use crate::k8s::PortForward;
 use crate::pull;
 
 pub mod copy;
+pub mod size_limit;
 pub mod snapshot;
 
 /// A topic in the JSON output of `hcube topic list`.
@@ -52,15 +54,24 @@ pub async fn run(
     }
     let client = connection.client()?;
     match command {
-        TopicCommand::Create { topic, partitions, retention_age, retention_bytes } => {
+        TopicCommand::Create { topic, partitions, retention_age, retention_bytes, max_message_bytes } => {
             let retention = RetentionPolicy {
                 age_ms: retention_age.and_then(Bound::to_option),
                 bytes: retention_bytes.and_then(Bound::to_option),
             };
             let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
-            let created = match client.create_topic(&topic, &settings).await {
+            let mut new = NewTopic::from(settings.clone());
+            new.max_message_bytes = max_message_bytes;
+            let created = match client.create_topic_with(&topic, &new).await {
                 Err(error) if error.code() == Some(Code::TopicExists) => {
                     let existing = client.describe_topic(&topic).await?;
+                    if (existing.partitions.len(), existing.retention) == (partitions.get().into(), retention)
+                    {
+                        let next_step =
+                            format!("to change that, use `hcube topic alter {topic} --max-message-bytes`");
+                        return Err(anyhow::Error::new(error)
+                            .context(format!("{topic} has another size limit; {next_step}")));
+                    }
                     return Err(anyhow::Error::new(error).context(difference(&existing, &settings)));
                 }
                 created => created?,
@@ -68,7 +79,9 @@ pub async fn run(
             output
                 .info(format_args!("{topic} {}", if created.is_new { "created" } else { "already exists" }));
             if output.is_json() {
-                return output.json(&created.topic);
+                let mut details = TopicDetails::from(created.topic);
+                details.max_message_bytes = max_message_bytes;
+                return output.json(&details);
             }
             // The response to a creation may come before the leaders are known.
             output.table(&describe(&client.describe_topic(&topic).await?))
@@ -76,42 +89,47 @@ pub async fn run(
         TopicCommand::Copy { .. } => unreachable!("handled above"),
         TopicCommand::List => output.document(&count_messages(&client).await?, list),
         TopicCommand::Describe { topic } => {
-            let topic = client.describe_topic(&topic).await?;
+            let details = client.topic_details(&topic).await?;
             if !output.is_json() {
+                let TopicDescription { name, id, retention, .. } = &details.topic;
                 output.info(format_args!(
-                    "{} ({}), {}",
-                    topic.name,
-                    topic.id,
-                    retention_text(topic.retention)
+                    "{name} ({id}), {}{}",
+                    retention_text(*retention),
+                    size_text(&details)
                 ));
             }
-            output.document(&topic, describe)
+            output.document(&details, |details| describe(&details.topic))
         }
         TopicCommand::Alter {
             topic,
             retention_age,
             retention_bytes,
+            max_message_bytes,
             partitions,
             read_replicas,
             wait,
             admin,
         } => {
-            if retention_age.is_some() || retention_bytes.is_some() || partitions.is_some() {
+            if retention_age.is_some()
+                || retention_bytes.is_some()
+                || partitions.is_some()
+                || max_message_bytes.is_some()
+            {
                 let retention = PatchRetention {
                     age_ms: retention_age.map(Bound::to_option),
                     bytes: retention_bytes.map(Bound::to_option),
                 };
-                let altered = client.alter_topic(&topic, &PatchTopic { retention, partitions }).await?;
-                output.info(format_args!(
-                    "{topic}: {}",
-                    settings_text(altered.partitions.len(), altered.retention)
-                ));
+                let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
+                patch.max_message_bytes = max_message_bytes.map(Some);
+                let altered = client.alter_topic_with(&topic, &patch).await?;
+                let settings = settings_text(altered.topic.partitions.len(), altered.topic.retention);
+                output.info(format_args!("{topic}: {settings}{}", size_text(&altered)));
             }
             if let Some(count) = read_replicas {
                 let administration = Administration::find(&admin, connection, forward).await?;
                 set_read_replicas(&administration, &topic, count, wait, output).await?;
             }
-            if output.is_json() { output.json(&client.describe_topic(&topic).await?) } else { Ok(()) }
+            if output.is_json() { output.json(&client.topic_details(&topic).await?) } else { Ok(()) }
         }
         TopicCommand::Purge { topic, before, partition } => {
             let time = match before {
@@ -172,6 +190,13 @@ fn difference(existing: &TopicDescription, requested: &CreateTopic) -> String {
     let (existing, requested) =
         (settings_text(before, existing.retention), settings_text(after, requested.retention));
     format!("{name} has {existing}, not {requested}{next_step}")
+}
+
+/// The end of a list of settings, if the topic has a size limit of its own.
+fn size_text(details: &TopicDetails) -> String {
+    let text =
+        details.max_message_bytes.map(|bytes| format!(", messages up to {} bytes", grouped(bytes.into())));
+    text.unwrap_or_default()
 }
 
 fn settings_text(partitions: usize, retention: RetentionPolicy) -> String {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_broker::{Error, Event, Reply, Request, RequestId, Status};
+use hcube_broker::{Error, Event, PublishConnection, Reply, Request, RequestId, Status};
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::meta::Meta;
 use hcube_log::identity::MemberIdentity;
@@ -69,23 +69,38 @@ impl Handle {
     /// Dropping the future cancels the request, but it may still be executed, like one that timed out. A node that
     /// shuts down accepts no requests, and replies to pending ones that their outcome is unknown.
     pub async fn request(&self, request: Request, timeout_ms: u32) -> Reply {
-        let shared = &*self.shared;
+        self.send(request, timeout_ms, None).await
+    }
+
+    /// Like [`Self::request`], but the request is sent before this function returns. So requests reach the core in the order of
+    /// the calls, in whatever order their futures are polled.
+    pub(crate) fn send(
+        &self,
+        request: Request,
+        timeout_ms: u32,
+        connection: Option<PublishConnection>,
+    ) -> impl Future<Output = Reply> + use<> {
         let began = Instant::now();
         let kind = request.properties().label;
-        let reply = match InFlight::begin(shared, request.is_long_poll()) {
-            Some(mut in_flight) => {
-                let (sender, receiver) = oneshot::channel();
-                let id = in_flight.id;
-                let request = ClientRequest { id, request, timeout_ms, reply: sender };
-                shared.inputs.send(CoreInput::Request(request));
-                let reply = receiver.await;
-                in_flight.replied = true;
-                reply.unwrap_or_else(|_ended| self.refusal(Error::OutcomeUnknown))
-            }
-            None => self.refusal(Error::Overloaded),
-        };
-        shared.metrics.request_ended(kind, &reply, began.elapsed());
-        reply
+        let sent = InFlight::begin(&self.shared, request.is_long_poll()).map(|in_flight| {
+            let (reply, receiver) = oneshot::channel();
+            let request = ClientRequest { id: in_flight.id, request, timeout_ms, connection, reply };
+            self.shared.inputs.send(CoreInput::Request(request));
+            (in_flight, receiver)
+        });
+        let handle = self.clone();
+        async move {
+            let reply = match sent {
+                Some((mut in_flight, receiver)) => {
+                    let reply = receiver.await;
+                    in_flight.replied = true;
+                    reply.unwrap_or_else(|_ended| handle.refusal(Error::OutcomeUnknown))
+                }
+                None => handle.refusal(Error::Overloaded),
+            };
+            handle.shared.metrics.request_ended(kind, &reply, began.elapsed());
+            reply
+        }
     }
 
     fn refusal(&self, error: Error) -> Reply {
@@ -156,15 +171,15 @@ fn transferable_shards(status: &Status) -> usize {
 }
 
 /// Counts a request in flight. Cancels it if dropped without a reply.
-struct InFlight<'a> {
-    shared: &'a Shared,
+struct InFlight {
+    shared: Arc<Shared>,
     id: RequestId,
     replied: bool,
 }
 
-impl<'a> InFlight<'a> {
+impl InFlight {
     /// Long polls may use only half of the limit, so that other requests still get through.
-    fn begin(shared: &'a Shared, is_long_poll: bool) -> Option<Self> {
+    fn begin(shared: &Arc<Shared>, is_long_poll: bool) -> Option<Self> {
         let limit = if is_long_poll { REQUESTS_MAX / 2 } else { REQUESTS_MAX };
         let before = shared.in_flight.fetch_add(1, Ordering::Relaxed);
         if before >= limit || shared.closing.load(Ordering::Relaxed) {
@@ -172,11 +187,11 @@ impl<'a> InFlight<'a> {
             return None;
         }
         let id = RequestId(shared.next_request.fetch_add(1, Ordering::Relaxed));
-        Some(Self { shared, id, replied: false })
+        Some(Self { shared: Arc::clone(shared), id, replied: false })
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.shared.in_flight.fetch_sub(1, Ordering::Relaxed);
         if !self.replied {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hcube_broker::start::Invitation;
-use hcube_broker::{Event, Frame, Reply, Request, RequestId};
+use hcube_broker::{Event, Frame, PublishConnection, Reply, Request, RequestId};
 use hcube_core::ids::{Incarnation, NodeId};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -41,6 +41,7 @@ pub(crate) struct ClientRequest {
     pub id: RequestId,
     pub request: Request,
     pub timeout_ms: u32,
+    pub connection: Option<PublishConnection>,
     pub reply: oneshot::Sender<Reply>,
 }
 

@@ -6,6 +6,7 @@
 
 mod acls;
 mod assignor;
+mod broker_settings;
 mod cluster;
 mod commits;
 mod connection;
@@ -26,6 +27,7 @@ mod maintenance;
 mod membership;
 mod names;
 mod offsets;
+mod operations;
 mod outcome;
 mod produce;
 mod progress;
@@ -35,6 +37,7 @@ mod settings;
 mod stored_group;
 mod topic_settings;
 mod topics;
+mod validate;
 
 pub(crate) use connection::KafkaConnection;
 pub(crate) use coordinator::Coordinators;

@@ -337,6 +337,8 @@ fn error_label(error: &Error) -> &'static str {
         Error::GroupOrder => "group-order",
         Error::TooManyGroups => "too-many-groups",
         Error::GroupFull => "group-full",
+        Error::OutOfOrder { .. } => "out-of-order",
+        Error::Conflict => "conflict",
     }
 }
 

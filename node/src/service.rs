@@ -32,6 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use hcube_api::messages::PublishLimits;
+use hcube_core::meta::TypedSettings;
 use tokio::sync::watch;
 
 use crate::Node;
@@ -85,7 +86,7 @@ pub struct Config {
     pub response_bytes_max: usize,
     /// Memory for the messages that subscriptions send, in bytes.
     pub chunk_bytes_max: usize,
-    /// Limits of one publish.
+    /// Limits of one publish to a topic without a limit of its own.
     pub publish: PublishLimits,
     /// Partitions of a topic that a Kafka client creates without a number.
     pub kafka_partitions: u16,
@@ -115,6 +116,14 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The limits of one publish to a topic.
+    pub(crate) fn publish_limits(&self, topic: &TypedSettings) -> PublishLimits {
+        PublishLimits {
+            message_bytes: topic.message_bytes_max.unwrap_or(self.publish.message_bytes),
+            ..self.publish
+        }
+    }
+
     /// Reduces the buffers to shares of the memory that the process may use, in bytes. Beyond them, clients get `overloaded`.
     #[must_use]
     pub fn fit_memory(self, memory: usize) -> Self {

@@ -26,8 +26,12 @@ mod kafka;
 mod kafka_connections;
 #[path = "http/kafka_log.rs"]
 mod kafka_log;
+#[path = "http/kafka_records.rs"]
+mod kafka_records;
 #[path = "http/kafka_refusals.rs"]
 mod kafka_refusals;
+#[path = "http/kafka_settings.rs"]
+mod kafka_settings;
 #[path = "http/limits.rs"]
 mod limits;
 #[path = "http/members.rs"]

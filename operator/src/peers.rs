@@ -9,7 +9,7 @@ use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
-use hcube_api::topics::{CreateTopic, PatchTopic, TopicDescription, TopicSummary};
+use hcube_api::topics::{CreateTopic, MessageBytes, PatchTopic, TopicDetails, TopicSummary};
 use hcube_client::{Error, Name};
 use hcube_core::ids::{ClusterId, NodeId};
 
@@ -58,6 +58,8 @@ pub enum TopicChange {
     Create(Name, CreateTopic),
     /// Changes the retention.
     Alter(Name, PatchTopic),
+    /// Sets the size limit of messages.
+    SetMessageBytes(Name, MessageBytes),
     /// Deletes the topic and its messages.
     Delete(Name),
     SetReadReplicas(Name, ClusterId, u8),
@@ -81,7 +83,7 @@ pub trait PeerClient: Send + Sync {
         &'a self,
         peer: &'a PeerEndpoint,
         name: &'a Name,
-    ) -> BoxFuture<'a, Result<Option<TopicDescription>, Error>>;
+    ) -> BoxFuture<'a, Result<Option<TopicDetails>, Error>>;
     /// Returns the consumer groups of a topic.
     fn groups<'a>(
         &'a self,

@@ -447,3 +447,28 @@ fn the_examples_for_kafka_clients_work() {
         let _ = cluster.hcube(&["topic", "delete", "greetings", "--yes"]).ok();
     }
 }
+
+#[test]
+fn copies_keep_messages_that_only_fit_compressed() {
+    let cluster = LocalCluster::up(1);
+    let text = "text ".repeat(400_000);
+    publish(
+        kcat(&cluster, 0, &["-t", "logs", "-z", "zstd", "-X", "message.max.bytes=3000000"]),
+        &format!("{text}\n"),
+    );
+    let _ = cluster.hcube(&["topic", "alter", "logs", "--max-message-bytes", "1500000"]).ok();
+    let backup = cluster.dir().join("backup").display().to_string();
+    for command in [
+        &["topic", "copy", "logs", "copy"][..],
+        &["backup", &backup],
+        &["topic", "delete", "logs"],
+        &["restore", &backup],
+    ] {
+        let _ = cluster.hcube(command).ok();
+    }
+    for topic in ["logs", "copy"] {
+        assert_eq!(cluster.describe(0, topic)["max_message_bytes"], 1_500_000);
+        let messages = cluster.get(0, &format!("/v1/topics/{topic}/messages")).expect(200).json();
+        assert!(messages["messages"][0]["value"] == text.as_str(), "{topic}");
+    }
+}

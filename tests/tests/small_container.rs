@@ -1,4 +1,4 @@
-//! A peer in a container with little memory, and many slow clients.
+//! A peer in a container with little memory, with many slow clients and with large messages.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,11 +9,13 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hcube_tests::cgroup::SmallMemory;
+use hcube_tests::program::RunningCommand;
 use hcube_tests::{LocalCluster, Shape, eventually, program, seconds};
 
 /// The smallest container that `docs/limits.md` recommends.
@@ -77,6 +79,16 @@ impl SlowClient {
     }
 }
 
+/// Starts a peer again, in the control group.
+fn move_to(group: &SmallMemory, cluster: &LocalCluster) {
+    cluster.kill(0);
+    group.contain(|| {
+        let mut start = program::command(&["local", "start", "0", "--dir"]);
+        start.arg(cluster.dir()).envs(MALLOC);
+        let _ = program::run(start).ok();
+    });
+}
+
 #[test]
 fn a_peer_with_little_memory_refuses_requests_and_survives() {
     let Some(group) = SmallMemory::new(MEMORY_MIB) else {
@@ -84,12 +96,7 @@ fn a_peer_with_little_memory_refuses_requests_and_survives() {
         return;
     };
     let cluster = LocalCluster::start_with(Shape { peers: 1, slots: 8, replication: 1 }, |_| {});
-    cluster.kill(0);
-    group.contain(|| {
-        let mut start = program::command(&["local", "start", "0", "--dir"]);
-        start.arg(cluster.dir()).envs(MALLOC);
-        let _ = program::run(start).ok();
-    });
+    move_to(&group, &cluster);
     cluster.create_topic("t", 8);
     let messages = [MESSAGE, b"\n"].concat().repeat(40_000);
     for _ in 0..10 {
@@ -134,4 +141,53 @@ fn a_peer_with_little_memory_refuses_requests_and_survives() {
     eventually("a publish", seconds(30), || {
         (cluster.post(0, "t", "text/plain", "still there").status == 200).then_some(())
     });
+}
+
+#[test]
+fn a_peer_with_little_memory_carries_the_largest_messages() {
+    const CLIENTS: usize = 3;
+    const MESSAGES: usize = 3;
+    const BYTES: usize = (10 << 20) - 1000;
+    let Some(group) = SmallMemory::new(MEMORY_MIB) else {
+        println!("skipped: this user may not create a control group");
+        return;
+    };
+    let cluster = LocalCluster::start_with(Shape { peers: 3, slots: 8, replication: 3 }, |_| {});
+    move_to(&group, &cluster);
+    let _ =
+        cluster.hcube(&["topic", "create", "t", "--partitions", "8", "--max-message-bytes", "10MiB"]).ok();
+    let file = cluster.dir().join("message");
+    std::fs::write(&file, vec![b'x'; BYTES]).unwrap();
+    let files = [file.to_str().unwrap(); MESSAGES];
+    let kcat = |arguments: &[&str]| {
+        let mut kcat = Command::new("kcat");
+        kcat.args([
+            "-b",
+            &format!("127.0.0.1:{}", cluster.base_port),
+            "-t",
+            "t",
+            "-X",
+            "message.max.bytes=11000000",
+        ]);
+        kcat.args(arguments).stdin(Stdio::null());
+        kcat
+    };
+    let hcube = |arguments: &[&str]| program::with_peers(&[cluster.endpoint(0)], arguments);
+    let at_once = |commands: Vec<Command>| {
+        let running: Vec<_> = commands.into_iter().map(RunningCommand::start).collect();
+        running.into_iter().map(|command| command.finish(seconds(180)).ok()).collect::<Vec<_>>()
+    };
+    let publishers = (0..CLIENTS).flat_map(|client| {
+        let codec = ["none", "snappy", "zstd"][client];
+        let options =
+            ["-P", "-z", codec, "-X", "enable.idempotence=true", "-X", "sticky.partitioning.linger.ms=0"];
+        [kcat(&[&options[..], &files].concat()), hcube(&[&["publish", "t", "--whole"][..], &files].concat())]
+    });
+    at_once(publishers.collect());
+    let count = 2 * CLIENTS * MESSAGES;
+    let readers = (0..CLIENTS).map(|_| kcat(&["-C", "-o", "beginning", "-e", "-q", "-f", "%S\n"]));
+    let mut read = at_once(readers.chain([hcube(&["pull", "t"])]).collect());
+    assert_eq!(read.pop().unwrap().matches('x').count() / BYTES, count);
+    assert_eq!(read, vec![format!("{BYTES}\n").repeat(count); CLIENTS]);
+    assert_eq!(group.kills(), 0);
 }

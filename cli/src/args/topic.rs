@@ -1,7 +1,7 @@
 //! Arguments of `hcube topic`.
 
 use clap::Subcommand;
-use hcube_api::topics::Partitions;
+use hcube_api::topics::{MessageBytes, Partitions};
 use hcube_cli_common::units::{self, Bound};
 use hcube_core::access::TopicPattern;
 use hcube_core::topic::Name;
@@ -34,6 +34,9 @@ pub enum TopicCommand {
         /// [default: none]
         #[arg(long, alias = "max-bytes", value_name = "SIZE", value_parser = units::parse_bytes_or_none)]
         retention_bytes: Option<Bound>,
+        /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB [default: 1MiB]
+        #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes)]
+        max_message_bytes: Option<MessageBytes>,
     },
     /// List all topics with their number of messages
     #[command(visible_alias = "ls")]
@@ -44,7 +47,7 @@ pub enum TopicCommand {
         /// Topic
         topic: Name,
     },
-    /// Change the retention, add partitions, or change the number of read replicas of a topic
+    /// Change the retention, the size limit of messages or the number of read replicas of a topic, or add partitions
     #[command(
         aliases = ["edit", "update", "set"],
         group = clap::ArgGroup::new("change").required(true).multiple(true)
@@ -70,6 +73,9 @@ pub enum TopicCommand {
             group = "change"
         )]
         retention_bytes: Option<Bound>,
+        /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB
+        #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes, group = "change")]
+        max_message_bytes: Option<MessageBytes>,
         /// New number of partitions, higher than before; many keys are assigned to another partition from then on
         #[arg(short, long, value_name = "P", value_parser = parse_partitions, group = "change")]
         partitions: Option<Partitions>,
@@ -125,4 +131,8 @@ pub enum TopicCommand {
 fn parse_partitions(text: &str) -> Result<Partitions, String> {
     let count: u16 = text.parse().map_err(|_| format!("{text:?} is not a number of partitions"))?;
     Partitions::try_from(count).map_err(|error| error.to_string())
+}
+
+fn parse_message_bytes(text: &str) -> Result<MessageBytes, String> {
+    MessageBytes::try_from(units::parse_bytes(text)?).map_err(|error| error.to_string())
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use hcube_api::access::Sha256Hex;
 use hcube_api::groups::GroupDescription;
-use hcube_api::topics::RetentionPolicy;
+use hcube_api::topics::{MessageBytes, RetentionPolicy};
 use hcube_cli_common::output::{grouped, message_count};
 use hcube_client::{Message, Name};
 use hcube_core::text;
@@ -52,6 +52,8 @@ pub struct TopicBackup {
     pub file: String,
     pub owner: String,
     pub retention: RetentionPolicy,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_message_bytes: Option<MessageBytes>,
     pub read_replicas: u8,
     pub partitions: Vec<PartitionBackup>,
     pub groups: Vec<GroupDescription>,
@@ -307,7 +309,16 @@ mod tests {
         let partitions = vec![PartitionBackup { partition: 0, first_offset: 7, messages: 2 }];
         let (file, name) = (format!("{TOPICS}/{name}.ndjson"), name.parse().unwrap());
         let (owner, retention) = (String::new(), RetentionPolicy::default());
-        TopicBackup { name, file, owner, retention, read_replicas: 0, partitions, groups: Vec::new() }
+        TopicBackup {
+            name,
+            file,
+            owner,
+            retention,
+            max_message_bytes: None,
+            read_replicas: 0,
+            partitions,
+            groups: Vec::new(),
+        }
     }
 
     #[test]

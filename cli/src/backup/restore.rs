@@ -23,6 +23,7 @@ use tokio::task::{consume_budget, yield_now};
 use super::files::{BackupReader, Manifest, PartitionBackup, TopicBackup};
 use super::topic_count;
 use crate::args::RestoreArgs;
+use crate::topic::size_limit::SizeLimit;
 use crate::topic::snapshot::{self, SnapshotReader};
 
 /// Number of messages in each partition.
@@ -189,19 +190,21 @@ impl Restore<'_> {
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         self.create(topic).await?;
-        // The peers may be configured with a higher limit than the default.
+        let mut limit = SizeLimit::new(&self.client, &topic.name, topic.max_message_bytes).await?;
         let producer =
-            self.client.producer(&topic.name).message_bytes_max(limits::BATCH_BYTES_MAX).build().await?;
+            self.client.producer(&topic.name).message_bytes_max(limits::MESSAGE_BYTES_MAX).build().await?;
         for message in self.backup.messages(topic)? {
             let message = message?;
             if take(&mut restored, message.partition) {
                 continue;
             }
+            limit.make_room(&message.record).await?;
             // The buffer limits how far the reader can be ahead. `close` reports messages that fail.
             let _delivery = producer.enqueue_to(message.partition, message.record).await?;
             bar.inc(1);
         }
         producer.close().await?;
+        limit.finish().await?;
         let stored = snapshot::describe(&self.client, &topic.name).await?;
         let ends: u64 = stored.partitions.iter().filter_map(|partition| partition.high_watermark).sum();
         if let Some(more @ 1..) = ends.checked_sub(topic.messages()) {

@@ -36,6 +36,10 @@ pub struct Input {
     defaults: Defaults,
     /// Receives what users should know about the format.
     notify: Notify,
+    /// Size limit of a message. The highest one, until that of the topic is known.
+    bytes_max: usize,
+    /// The largest message of a file.
+    largest: Option<ParsedMessage>,
     /// Number of the last value or file.
     line: u64,
     /// Number of messages, if known in advance.
@@ -81,6 +85,8 @@ impl Input {
             name: "arguments".to_owned(),
             defaults,
             notify,
+            bytes_max: limits::MESSAGE_BYTES_MAX,
+            largest: None,
             line: 0,
             count: None,
             is_terminal: false,
@@ -123,6 +129,13 @@ impl Input {
         Ok(input)
     }
 
+    /// Sets the size limit of the topic. Fails if a message of the file exceeds it.
+    pub fn set_bytes_max(&mut self, bytes: usize) -> anyhow::Result<()> {
+        self.bytes_max = bytes;
+        let checked = self.largest.take().map(|message| self.complete(message)).transpose();
+        checked.map(drop).map_err(|error| anyhow!("{}: {error:#}", self.name))
+    }
+
     /// Checks all messages of a file, and then begins again.
     fn open_file(&mut self, mut file: File, rules: Rules) -> anyhow::Result<()> {
         // Another program may have read the beginning of stdin.
@@ -149,9 +162,13 @@ impl Input {
     }
 
     /// Returns the number of messages if all of them can be published.
-    fn check(&self, reader: &mut MessageReader) -> anyhow::Result<u64> {
+    fn check(&mut self, reader: &mut MessageReader) -> anyhow::Result<u64> {
         let mut count = 0;
         while let Some(message) = reader.next()? {
+            let bytes = |message: &ParsedMessage| message.record.payload_bytes();
+            if self.largest.as_ref().is_none_or(|largest| bytes(largest) < bytes(&message)) {
+                self.largest = Some(message.clone());
+            }
             self.complete(message)?;
             count += 1;
         }
@@ -206,8 +223,8 @@ impl Input {
         message.record.key = message.record.key.or_else(|| self.defaults.key.clone());
         message.record.headers.extend(self.defaults.headers.iter().cloned());
         let bytes = message.record.payload_bytes();
-        if bytes > limits::MESSAGE_BYTES_DEFAULT {
-            let error = too_large(&message.record.value, Some(bytes as u64));
+        if bytes > self.bytes_max {
+            let error = too_large(&message.record.value, Some(bytes as u64), self.bytes_max);
             return Err(error.context(format!("line {}", message.line)));
         }
         Ok(message)
@@ -287,6 +304,7 @@ mod tests {
             Box::new(move |notice: &str| notices.lock().unwrap().push(notice.to_owned()))
         };
         let mut input = Input::open(&args(line), notify)?;
+        input.set_bytes_max(limits::MESSAGE_BYTES_DEFAULT)?;
         if let Some(source) = pipe {
             let layout = args(line).format.map(Layout::from);
             let rules = Rules { kind: FileKind::Other, layout, encoding: None, keeps_bytes: false };

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use hcube_core::limits;
 
 /// Maximum length of a line: a message in base64, plus its headers.
-pub const LINE_BYTES_MAX: usize = 2 * limits::BATCH_BYTES_MAX;
+pub const LINE_BYTES_MAX: usize = limits::MESSAGE_BYTES_MAX / 2 * 3;
 
 /// Any input.
 pub type Source = Box<dyn BufRead + Send>;

@@ -176,7 +176,8 @@ pub fn plain(line: u64, value: Vec<u8>) -> ParsedMessage {
 
 /// Parses a message of NDJSON.
 fn parse_message(line: u64, json: &[u8]) -> anyhow::Result<ParsedMessage> {
-    let parsed = parse_lines(json, PublishLimits::default()).map_err(|problem| {
+    let limits = PublishLimits { message_bytes: limits::MESSAGE_BYTES_MAX, ..PublishLimits::default() };
+    let parsed = parse_lines(json, limits).map_err(|problem| {
         let other = match problem.code {
             _ if json.trim_ascii_start().starts_with(b"[") => "; for an array, use --format json",
             Code::InvalidArgument | Code::InvalidJson => {
@@ -205,7 +206,7 @@ fn read_line(source: &mut Peek, line: u64) -> anyhow::Result<Option<Vec<u8>>> {
     if bytes.pop_if(|byte| *byte == b'\n').is_some() {
         bytes.pop_if(|byte| *byte == b'\r');
     } else if bytes.len() == LINE_BYTES_MAX {
-        return Err(too_large(&bytes, None).context(format!("line {line}")));
+        return Err(too_large(&bytes, None, limits::MESSAGE_BYTES_MAX).context(format!("line {line}")));
     }
     Ok(Some(bytes))
 }
@@ -213,22 +214,21 @@ fn read_line(source: &mut Peek, line: u64) -> anyhow::Result<Option<Vec<u8>>> {
 /// Reads a value. `bytes` is the size of a file.
 pub fn read_whole(source: impl Read, bytes: Option<u64>) -> anyhow::Result<Vec<u8>> {
     let mut value = Vec::new();
-    source
-        .take(limits::MESSAGE_BYTES_DEFAULT as u64 + 1)
-        .read_to_end(&mut value)
-        .context("cannot be read")?;
-    if value.len() > limits::MESSAGE_BYTES_DEFAULT {
-        return Err(too_large(&value, bytes));
+    source.take(limits::MESSAGE_BYTES_MAX as u64 + 1).read_to_end(&mut value).context("cannot be read")?;
+    if value.len() > limits::MESSAGE_BYTES_MAX {
+        return Err(too_large(&value, bytes, limits::MESSAGE_BYTES_MAX));
     }
     Ok(value)
 }
 
 /// The error for a value above the limit. `bytes` is its size if that is known.
-pub fn too_large(value: &[u8], bytes: Option<u64>) -> anyhow::Error {
-    let most = grouped(limits::MESSAGE_BYTES_DEFAULT as u64);
+pub fn too_large(value: &[u8], bytes: Option<u64>, limit: usize) -> anyhow::Error {
+    let most = grouped(limit as u64);
+    let could_fit = bytes.is_some_and(|bytes| bytes <= limits::MESSAGE_BYTES_MAX as u64);
     let bytes = bytes.map_or_else(|| format!("more than {most}"), grouped);
     let advice = match value.trim_ascii_start().first() {
         Some(b'[') => "to publish each element of a JSON array, use --file FILE --format json",
+        _ if could_fit => "to raise it, use `hcube topic alter TOPIC --max-message-bytes 10MiB`",
         _ => "put larger things into an object store, and publish their address",
     };
     anyhow!("the message has {bytes} bytes; the maximum is {most}; {advice}")

@@ -2,15 +2,17 @@
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::topics::{CreateTopic, Partitions, TopicDescription};
+use hcube_api::topics::{NewTopic, Partitions, TopicDescription};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
 use hcube_cli_common::signals;
 use hcube_client::Client;
+use hcube_core::limits;
 use hcube_core::topic::Name;
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use crate::topic::size_limit::SizeLimit;
 use crate::topic::snapshot::{self, SnapshotReader};
 
 /// Copies the messages that are stored when the command starts.
@@ -62,8 +64,11 @@ async fn open_target(
         known => return Ok(known?),
     }
     let partitions = Partitions::try_from(u16::try_from(source.partitions.len())?)?;
-    let settings = CreateTopic { partitions, retention: source.retention, ..CreateTopic::default() };
-    client.create_topic(to, &settings).await?;
+    let mut settings = NewTopic::default();
+    settings.partitions = partitions;
+    settings.retention = source.retention;
+    settings.max_message_bytes = client.topic_details(&source.name).await?.max_message_bytes;
+    client.create_topic_with(to, &settings).await?;
     output.info(format_args!("{to} created"));
     // The response to the creation may come before the leaders are known.
     Ok(client.describe_topic(to).await?)
@@ -77,13 +82,16 @@ async fn copy(
     bar: &ProgressBar,
 ) -> anyhow::Result<()> {
     let mut stored = SnapshotReader::new(client, from).await?;
-    let producer = client.producer(to).build().await?;
+    let producer = client.producer(to).message_bytes_max(limits::MESSAGE_BYTES_MAX).build().await?;
+    let mut limit = SizeLimit::new(client, to, None).await?;
     loop {
         let messages = stored.next_chunk().await?;
         if messages.is_empty() {
-            return Ok(producer.close().await?);
+            producer.close().await?;
+            return limit.finish().await;
         }
         for message in messages {
+            limit.make_room(&message.record).await?;
             // The buffer limits how far the reader can be ahead. `close` reports messages that fail.
             let _delivery = if is_aligned {
                 producer.enqueue_to(message.partition, message.record).await?

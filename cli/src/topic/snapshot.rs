@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use hcube_api::messages::Start;
-use hcube_api::topics::TopicDescription;
+use hcube_api::topics::{TopicDescription, TopicDetails};
 use hcube_client::{Client, Consumer, Error, Message, Name};
 use tokio::time::{Instant, sleep};
 
@@ -14,11 +14,16 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Describes a topic when the offsets of all its partitions are known.
 pub async fn describe(client: &Client, topic: &Name) -> anyhow::Result<TopicDescription> {
+    Ok(details(client, topic).await?.topic)
+}
+
+/// Like [`describe`], with all settings.
+pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetails> {
     let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
-        let description = client.describe_topic(topic).await?;
-        let leaderless = description.partitions.iter().find(|partition| partition.messages().is_none());
-        let Some(partition) = leaderless else { return Ok(description) };
+        let details = client.topic_details(topic).await?;
+        let leaderless = details.topic.partitions.iter().find(|partition| partition.messages().is_none());
+        let Some(partition) = leaderless else { return Ok(details) };
         if Instant::now() >= deadline {
             let number = partition.partition;
             bail!("partition {number} of {topic} has no leader; find the cause with `hcube doctor`");

@@ -28,7 +28,7 @@ use crate::messages::PublishAck;
 /// Name of the protocol in the header `Upgrade`.
 pub const PROTOCOL: &str = "hcube-publish";
 /// Maximum size of a frame without its length field.
-pub const FRAME_BYTES_MAX: usize = limits::BATCH_BYTES_MAX + 512;
+pub const FRAME_BYTES_MAX: usize = limits::LARGE_BATCH_BYTES_MAX + 512;
 const LENGTH_BYTES: usize = 4;
 
 /// Frame from the client: a batch to publish.

@@ -1,5 +1,7 @@
 //! Bodies of the requests about topics.
 
+mod settings;
+
 use std::fmt;
 
 use hcube_core::ids::{NodeId, Slot, TopicId};
@@ -13,6 +15,8 @@ use crate::json::{NameSchema, UuidSchema, object};
 use crate::label::Label;
 use crate::messages::Start;
 use crate::query::{pairs, unknown_parameter};
+
+pub use settings::{MessageBytes, MessageBytesError, NewTopic, TopicDetails, TopicPatch};
 
 /// Number of partitions of a topic: 1 to 1,024.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +97,7 @@ fn positive<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D
     }
 }
 
-/// Body of `PUT /v1/topics/{topic}`. An empty body means `{}`.
+/// The most common settings of a [`NewTopic`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTopic {
@@ -108,8 +112,7 @@ pub struct CreateTopic {
     pub owner: String,
 }
 
-/// Body of `PATCH /v1/topics/{topic}`, a JSON merge patch (RFC 7396). Fields that are left out keep their
-/// value. Null removes a limit.
+/// The most common changes of a [`TopicPatch`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchTopic {
@@ -170,7 +173,7 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<u
     positive(deserializer).map(Some)
 }
 
-/// Response to the creation, description or change of a topic.
+/// The main part of [`TopicDetails`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TopicDescription {
     /// Name of the topic.

@@ -26,6 +26,7 @@ fn publish() -> Frame {
         ttl: 9,
         timeout_ms: 10_000,
         request: Request::Publish { topic, partition: 3, batch },
+        order: None,
     })
 }
 

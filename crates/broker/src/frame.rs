@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! u8 tag; 1 = Raft messages: u32 count, envelopes; 2 = request and 3 = response: postcard; 4 = cancel: u64;
-//! 5 = clock: u64
+//! 5 = clock: u64; 6 = the order of a publish and its request: postcard
 //! ```
 
 use bytes::Bytes;
@@ -44,6 +44,25 @@ pub struct ForwardedRequest {
     pub ttl: u16,
     pub timeout_ms: u32,
     pub request: Request,
+    /// Only from [`hcube_core::feature::PUBLISH_ORDER`] on.
+    #[serde(skip)]
+    pub order: Option<PublishOrder>,
+}
+
+/// The place of a forwarded publish among those of its connection. If the leader cannot append it there, it responds
+/// [`Error::OutOfOrder`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishOrder {
+    /// A random number of the process that has the connection.
+    pub sender: u64,
+    /// The number of this attempt. Those of a sender increase, and the leader appends them in that order.
+    pub number: u64,
+    /// The attempt that the leader must have accepted before. `None` if no earlier publish is in flight.
+    pub after: Option<u64>,
+    /// The only term in which the publish may be appended. A late one therefore never follows those of a later leader.
+    pub term: u64,
+    /// See [`crate::PublishConnection::may_begin_anywhere`].
+    pub may_begin_anywhere: bool,
 }
 
 /// The response to a [`ForwardedRequest`].
@@ -76,7 +95,10 @@ impl Frame {
             }
             Self::Request(request) => {
                 out.reserve(OVERHEAD_BYTES + request.request.bytes());
-                out.u8(2);
+                out.u8(if request.order.is_some() { 6 } else { 2 });
+                if let Some(order) = &request.order {
+                    out = postcard(postcard::to_extend(order, out));
+                }
                 postcard(postcard::to_extend(request, out))
             }
             Self::Response(response) => {
@@ -118,6 +140,10 @@ impl Frame {
                 let wall_ms = reader.u64("clock")?;
                 reader.finish()?;
                 Ok(Self::Clock { wall_ms })
+            }
+            6 => {
+                let (order, request) = decode_all(&reader.rest())?;
+                Ok(Self::Request(ForwardedRequest { order: Some(order), ..request }))
             }
             tag => Err(DecodeError::Unknown { what: "frame", value: tag.into() }),
         }
@@ -178,7 +204,9 @@ mod tests {
         fn frames_round_trip(id: u64, number: u64, batch: Vec<u8>, hops in prop::collection::vec(0u16..64, 0..6)) {
             let path: Vec<Vertex> = hops.into_iter().map(Vertex).collect();
             for request in requests(number, batch.clone()) {
-                let request = ForwardedRequest { id, target: NodeId(number), path: path.clone(), ttl: 9, timeout_ms: 5, request };
+                let order = PublishOrder { sender: id, number, after: Some(id), term: 3, may_begin_anywhere: true };
+                let order = Some(order).filter(|_| number % 2 == 0);
+                let request = ForwardedRequest { id, target: NodeId(number), path: path.clone(), ttl: 9, timeout_ms: 5, request, order };
                 let frame = Frame::Request(request);
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }
@@ -194,7 +222,7 @@ mod tests {
         #[test]
         fn corrupt_bytes_never_panic(number: u64, which in 0usize..4, at: prop::sample::Index, to: u8, cut: prop::sample::Index, random: Vec<u8>) {
             let request = requests(number, random.clone()).swap_remove(which);
-            let request = ForwardedRequest { id: 1, target: NodeId(1), path: vec![Vertex(1)], ttl: 9, timeout_ms: 5, request };
+            let request = ForwardedRequest { id: 1, target: NodeId(1), path: vec![Vertex(1)], ttl: 9, timeout_ms: 5, request, order: None };
             let mut bytes = Frame::Request(request).encode();
             let at = at.index(bytes.len());
             bytes[at] = to;

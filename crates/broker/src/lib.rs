@@ -6,6 +6,7 @@
 
 pub mod address_book;
 pub mod command;
+pub mod first_batches;
 pub mod frame;
 pub mod merge;
 mod peer;
@@ -88,6 +89,19 @@ pub struct Now {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
+/// Identifies a connection of a client of this peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionId(pub u64);
+
+/// The connection of a publish. Its publishes to a partition are stored in the order of their events, or not at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PublishConnection {
+    pub id: ConnectionId,
+    /// Whether a producer that the partition does not know may begin with this batch, whatever its sequence. See
+    /// [`first_batches`].
+    pub may_begin_anywhere: bool,
+}
+
 /// Connects an [`Action::Read`] with its [`Event::ReadDone`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
@@ -106,7 +120,7 @@ pub enum Event {
     /// No frames can be sent to this node. Frames sent since the last `LinkUp` may be lost.
     LinkDown(NodeId),
     /// A request of a client of this peer.
-    Request { id: RequestId, request: Request, timeout_ms: u32 },
+    Request { id: RequestId, request: Request, timeout_ms: u32, connection: Option<PublishConnection> },
     /// The client has disconnected and needs no response.
     Cancel(RequestId),
     /// The process is about to stop: transfer all leaderships.

@@ -3,7 +3,7 @@
 //! Decisions are functions of `&self`, for example [`Peer::leader_step`]. Other functions execute them.
 //!
 //! - Requests: `call` and `calls` track them, `forward` routes them, `leader`, `publish`, `read` and `consumer_groups`
-//!   serve them, `coalesce` merges identical polls.
+//!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
 //!   installs snapshots, `compaction` moves records from the log to sorted files, `retention` deletes them.
 //! - `tick` runs all periodic work.
@@ -22,6 +22,7 @@ mod forward;
 mod leader;
 mod membership;
 mod partitions;
+mod pipeline;
 mod publish;
 mod read;
 mod replica;
@@ -45,7 +46,7 @@ use hcube_core::meta::{Change, MemberAddresses, Meta};
 use hcube_core::rng::Rng;
 
 use crate::command::{PartitionId, is_publish};
-use crate::{Action, Config, Event, Frame, Now, RequestId};
+use crate::{Action, Config, Event, Frame, Now};
 
 use calls::{Call, CallId, Calls, Origin};
 use clock::Clocks;
@@ -54,6 +55,7 @@ use compaction::CompactionQueue;
 use consumer_groups::{GroupKey, GroupQueue};
 pub use force_recovery::recovered_in_epoch;
 use membership::MembershipState;
+use pipeline::Pipelines;
 use replica::{Leadership, SlotReplica};
 use retention::LogStartSearches;
 use staging::Staging;
@@ -77,6 +79,7 @@ pub struct Peer {
     slots: BTreeMap<ShardId, SlotReplica>,
     shards: Shards,
     calls: Calls,
+    pipelines: Pipelines,
     /// Calls that wait for a log entry to be applied, by its index.
     pending_commits: BTreeMap<ShardId, BTreeMap<u64, Vec<PendingCommit>>>,
     /// Confirmed reads that wait for an index to be applied.
@@ -139,7 +142,11 @@ impl Peer {
                 self.clocks.link_up(node);
             }
             Event::LinkDown(node) => self.link_down(node),
-            Event::Request { id, request, timeout_ms } => self.handle_request(id, request, timeout_ms),
+            Event::Request { id, request, timeout_ms, connection } => {
+                let deadline_ms = now.mono_ms + u64::from(timeout_ms);
+                let call = Call::new(Origin::Client(id), request, deadline_ms, vec![self.vertex]);
+                self.start_call(Call { connection, ..call });
+            }
             Event::Cancel(id) => self.cancel(Origin::Client(id)),
             Event::ShuttingDown => self.shut_down(),
             Event::Written { number, positions } => {
@@ -203,6 +210,7 @@ impl Peer {
     /// Processes the output of the shards until there is none left.
     fn process_shards(&mut self) {
         loop {
+            self.advance_pipelines();
             let ready = self.shards.ready();
             if ready.is_empty() {
                 break;
@@ -292,10 +300,5 @@ impl Peer {
             self.send_clock(to);
             self.actions.push(Action::Send { to, frame: Frame::Raft(envelopes) });
         }
-    }
-
-    fn handle_request(&mut self, id: RequestId, request: crate::Request, timeout_ms: u32) {
-        let deadline_ms = self.now.mono_ms + u64::from(timeout_ms);
-        self.start_call(Call::new(Origin::Client(id), request, deadline_ms, vec![self.vertex]));
     }
 }

@@ -61,7 +61,8 @@ pub enum PublishDecision {
 }
 
 impl Proposals {
-    /// Decides how to handle a batch at the leader's time `now_ms`.
+    /// Decides how to handle a batch at the leader's time `now_ms`. With `may_begin_anywhere`, an unknown producer may have
+    /// any sequence.
     #[must_use]
     pub fn check_batch(
         &self,
@@ -69,6 +70,7 @@ impl Proposals {
         id: PartitionId,
         batch: &Batch,
         now_ms: u64,
+        may_begin_anywhere: bool,
     ) -> PublishDecision {
         if self.closed.contains_key(&id.0) {
             return PublishDecision::Closing;
@@ -86,7 +88,8 @@ impl Proposals {
             let state = pending
                 .and_then(|pending| pending.producers.get(&producer.id))
                 .or_else(|| applied.and_then(|partition| partition.producer(producer.id)));
-            match ProducerState::admit(state, batch) {
+            let begins = state.is_none() && may_begin_anywhere;
+            match if begins { Admission::New } else { ProducerState::admit(state, batch) } {
                 Admission::New if state.is_some() => {}
                 Admission::New => {
                     if !slot.accepts_new_producer(self.new_producers.len(), last_ms, timestamp_ms) {
@@ -293,7 +296,7 @@ mod tests {
 
         fn publish(&mut self, partition: u16, batch: &Batch, now_ms: u64) -> PublishDecision {
             let partition = (TOPIC, partition);
-            let decision = self.proposals.check_batch(&self.slot, partition, batch, now_ms);
+            let decision = self.proposals.check_batch(&self.slot, partition, batch, now_ms, false);
             if let PublishDecision::Append { base_offset, timestamp_ms } = decision {
                 let batch_bytes = batch.bytes().clone();
                 let command =
@@ -338,6 +341,19 @@ mod tests {
         assert_eq!(leader.publish(0, &retry, 80), PublishDecision::Duplicate(original));
     }
 
+    #[test]
+    fn only_an_unknown_producer_may_begin_anywhere() {
+        let mut leader = Leader::default();
+        leader.open(0);
+        leader.publish(0, &batch(1, 0, 0, 2), 70);
+        let check = |id, anywhere| {
+            leader.proposals.check_batch(&leader.slot, (TOPIC, 0), &batch(id, 0, 7, 1), 80, anywhere)
+        };
+        assert_eq!(check(2, true), PublishDecision::Append { base_offset: 2, timestamp_ms: 80 });
+        assert_eq!(check(2, false), PublishDecision::Refused(SequenceError::UnknownProducer));
+        assert_eq!(check(1, true), PublishDecision::Refused(SequenceError::Gap { expected: 2 }));
+    }
+
     proptest! {
         /// Whether a proposal is applied or pending makes no difference to later batches.
         #[test]
@@ -354,7 +370,7 @@ mod tests {
                 }
                 let batch = batch(id, epoch, sequence, records);
                 let no_proposals = Proposals::default();
-                let expected = no_proposals.check_batch(&leader.complete, (TOPIC, partition), &batch, now_ms);
+                let expected = no_proposals.check_batch(&leader.complete, (TOPIC, partition), &batch, now_ms, false);
                 let decision = match leader.publish(partition, &batch, now_ms) {
                     PublishDecision::DuplicateInFlight(_, original) => PublishDecision::Duplicate(original),
                     other => other,

@@ -3,26 +3,26 @@
 //! To add a request: add a variant to [`Request`], and classify it in [`Request::properties`] and [`Request::shard`].
 //! Peers encode both enums with postcard, so new variants go to the end.
 
+mod error;
 mod groups;
 mod topic;
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_core::access::{AccessChange, AccessTooLarge, QuotaReached};
+use hcube_core::access::AccessChange;
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
-use hcube_core::meta::command::CommandError;
-use hcube_core::meta::{Annotations, Change, ChangeError, Changed, Meta};
+use hcube_core::meta::{Annotations, Change, Changed, Meta, TopicUpdate};
 use hcube_core::record::Batch;
 use hcube_core::topic::{Name, Retention, slot_of, slot_of_client};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{GroupChange, PartitionId, PreviousRegistration};
 use crate::recovery::MetadataStatus;
-use crate::slot::PublisherRegistration;
-use crate::slot::progress::OPEN_RECORDS_MAX;
+use crate::slot::{PublisherRegistration, TimeSpan};
 
+pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take};
 pub use topic::{TopicInfo, TopicRef};
 
@@ -178,6 +178,15 @@ pub enum Request {
         is_new: bool,
         annotations: Annotations,
     },
+    /// Returns the [`TimeSpan`]s of a partition. Send it only from [`hcube_core::feature::TIME_INDEX`] on.
+    TimeIndex {
+        topic: TopicRef,
+        partition: u16,
+        /// A span without a timestamp that the sender has read since.
+        learned: Option<TimeSpan>,
+    },
+    /// Send it only from [`hcube_core::feature::TOPIC_UPDATES`] on.
+    UpdateTopic(Box<TopicUpdate>),
 }
 
 /// Which peer can handle a request.
@@ -214,7 +223,9 @@ impl Request {
             Self::CreateTopic { .. } | Self::PutTopic { is_new: true, .. } => {
                 idempotent_write("create-topic")
             }
-            Self::AlterTopic { .. } | Self::PutTopic { is_new: false, .. } => write("alter-topic"),
+            Self::AlterTopic { .. } | Self::PutTopic { is_new: false, .. } | Self::UpdateTopic(_) => {
+                write("alter-topic")
+            }
             // The response to a repeated deletion would be `UnknownTopic`.
             Self::DeleteTopic { .. } => write("delete-topic"),
             Self::FindTopic { .. } => read("find-topic", Route::Leader),
@@ -226,6 +237,7 @@ impl Request {
             Self::Pull(_) => read("pull", Route::AnyReplica),
             Self::DeleteRecords { .. } => idempotent_write("delete-records"),
             Self::Describe { .. } => read("describe", Route::Leader),
+            Self::TimeIndex { .. } => read("time-index", Route::Leader),
             Self::SlotOffsets { .. } => read("slot-offsets", Route::Leader),
             // A retry would take another epoch and fence the first one.
             Self::RegisterPublisher { .. } => write("register-publisher"),
@@ -267,6 +279,7 @@ impl Request {
             Self::CreateTopic { .. }
             | Self::AlterTopic { .. }
             | Self::PutTopic { .. }
+            | Self::UpdateTopic(_)
             | Self::DeleteTopic { .. }
             | Self::FindTopic { .. }
             | Self::Change(_)
@@ -281,6 +294,7 @@ impl Request {
             | Self::Pull(Pull { topic, partition, .. })
             | Self::DeleteRecords { topic, partition, .. }
             | Self::Describe { topic, partition }
+            | Self::TimeIndex { topic, partition, .. }
             | Self::Consume(Consume { topic, partition, .. })
             | Self::DescribeGroup { topic, partition, .. } => {
                 slot_of(&topic.name, *partition, meta.slots).into()
@@ -434,6 +448,7 @@ pub enum Answer {
     },
     /// From the first offset that is not deleted to the end of the committed records, for each partition of the request.
     SlotOffsets(Vec<Range<u64>>),
+    TimeIndex(Vec<TimeSpan>),
 }
 
 impl Answer {
@@ -444,111 +459,6 @@ impl Answer {
             Self::Pulled { batches, .. } => batches.iter().map(|stored| 32 + stored.batch.len()).sum(),
             _ => 0,
         }
-    }
-}
-
-/// Why a request failed. Unless a variant says otherwise, nothing was changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Error {
-    #[error("unknown topic or partition")]
-    UnknownTopic,
-    #[error("the topic exists with different settings")]
-    TopicExists(Box<TopicInfo>),
-    #[error("{}", CommandError::TooMany)]
-    TooManyTopics,
-    /// The offset is deleted or does not exist yet.
-    #[error(
-        "offset {wanted} is out of range: the partition has offsets from {log_start} to {high_watermark}"
-    )]
-    OutOfRange {
-        wanted: u64,
-        /// The first offset that is not deleted.
-        log_start: u64,
-        /// The offset of the next record.
-        high_watermark: u64,
-    },
-    #[error(
-        "limit reached: the slot has no space for another registration, partition or consumer; \
-         delete unused topics, publishers or consumer groups"
-    )]
-    StateFull,
-    /// The request is invalid, although the peer that received it from the client should have rejected it.
-    #[error("invalid request: {0}")]
-    Invalid(String),
-    /// Records before this batch are missing.
-    #[error("sequence gap: expected sequence {expected}")]
-    SequenceGap { expected: u64 },
-    /// The sequence number was used before, but the batch is too old to detect a duplicate.
-    #[error("the sequence is too old to detect a duplicate")]
-    SequenceTooOld,
-    /// A newer registration of the same publisher is active.
-    #[error("fenced: the same publisher has a newer registration, with epoch {epoch}")]
-    Fenced { epoch: u32 },
-    #[error("unknown or expired producer; register the publisher again")]
-    UnknownProducer,
-    /// No leader was available before the timeout.
-    #[error("timed out waiting for a leader; check `hcube cluster status`")]
-    NoLeader,
-    /// The request may have been executed, or may still be.
-    #[error("unknown outcome: the request may have been executed; check its effect before you retry")]
-    OutcomeUnknown,
-    #[error("the node has no such replica")]
-    ReplicaNotFound,
-    #[error("too many concurrent requests at this peer; retry later")]
-    Overloaded,
-    /// The leader's disk is full.
-    #[error(
-        "disk full: the partition's leader refuses publishes; free space, or wait until old messages expire"
-    )]
-    DiskFull,
-    #[error("cannot read the records: {0}")]
-    Read(String),
-    /// The receiving node is not the leader. Contains the leader's node ID if it is known.
-    #[error("not the leader")]
-    NotLeader(Option<NodeId>),
-    /// The change of members or placement is not allowed.
-    #[error(transparent)]
-    Change(ChangeError),
-    /// The receiving peer was removed from the cluster. Only its own clients get this error.
-    #[error("this peer was removed from the cluster; use another peer")]
-    Removed,
-    /// The slot has too many active producers to accept another one.
-    #[error("too many active producers in one slot; retry later")]
-    TooManyProducers,
-    #[error("{AccessTooLarge}")]
-    AccessTooLarge,
-    #[error("unknown consumer group")]
-    UnknownGroup,
-    #[error("{}", CommandError::GroupOrder)]
-    GroupOrder,
-    #[error("{}", CommandError::TooManyGroups)]
-    TooManyGroups,
-    /// The group has too many unfinished or dead records in the partition to receive new ones.
-    #[error(
-        "limit reached: the group has {OPEN_RECORDS_MAX} unfinished or dead messages in one partition; acknowledge \
-         messages in flight, and retry or discard dead ones"
-    )]
-    GroupFull,
-    /// The owner of the topic has reached its quota.
-    #[error(transparent)]
-    Quota(QuotaReached),
-}
-
-impl Error {
-    /// Whether the same request may succeed later.
-    #[must_use]
-    pub fn is_transient(&self) -> bool {
-        matches!(
-            self,
-            Self::OutcomeUnknown
-                | Self::NoLeader
-                | Self::NotLeader(_)
-                | Self::Overloaded
-                | Self::DiskFull
-                | Self::Removed
-                | Self::TooManyProducers
-                | Self::GroupFull
-        )
     }
 }
 

@@ -10,6 +10,7 @@ pub mod progress;
 mod publishers;
 mod snapshot;
 mod time;
+mod time_index;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,6 +26,7 @@ pub use partition::{Chunk, ChunkLocation, PartitionState};
 pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};
 pub use progress::GroupProgress;
 pub use time::TimeCorrection;
+pub use time_index::TimeSpan;
 
 /// Maximum size of a registration in the encoded state, without the name.
 const REGISTRATION_BYTES: usize = 30;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use hcube_api::messages::PublishAck;
 use hcube_api::{Code, Problem};
 use hcube_core::limits;
-use hcube_core::record::{HEADER_BYTES, Record};
+use hcube_core::record::Record;
 use hcube_core::topic::partition_of;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -67,6 +67,12 @@ impl Producer {
     #[must_use]
     pub fn partitions(&self) -> u16 {
         self.inner.shared.partitioner.partitions()
+    }
+
+    /// Returns the maximum size of key, headers and value of one message, in bytes.
+    #[must_use]
+    pub fn message_bytes_max(&self) -> usize {
+        self.inner.shared.config.message_bytes_limit()
     }
 
     /// Publishes a message and waits until a majority of the replicas has written it to disk. To batch messages, call it
@@ -168,8 +174,8 @@ impl Producer {
 fn check(record: &Record, config: &ProducerConfig) -> Result<usize, SendError> {
     let refuse = |code, detail: String| Err(SendError::Refused(Problem::new(code, detail).into()));
     let (payload, bytes) = (record.payload_bytes(), record.encoded_bytes());
-    if payload > config.message_bytes_max || bytes + HEADER_BYTES > limits::BATCH_BYTES_MAX {
-        let limit = config.message_bytes_max;
+    let limit = config.message_bytes_limit();
+    if payload > limit {
         return refuse(
             Code::MessageTooLarge,
             format!("the message has {payload} bytes; the limit is {limit}"),

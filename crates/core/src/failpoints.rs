@@ -53,11 +53,19 @@ pub enum Failpoint {
     KafkaBatchCut,
     /// A replica that starts from a snapshot of the metadata loses the annotations of topics.
     NoAnnotationsFromSnapshots,
+    /// A publish is dispatched while an earlier one of its connection is parked or redirected.
+    PublishesOvertake,
+    /// A leader appends a forwarded publish without the one before it.
+    PredecessorNotChecked,
+    /// An unknown Kafka producer may begin with any batch, also while an earlier one has failed.
+    AnyBatchBegins,
+    /// Chunks that are combined keep only the greatest timestamp of the last one.
+    GreatestTimeOfLastChunk,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 27] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -81,6 +89,10 @@ impl Failpoint {
         Self::KafkaCount,
         Self::KafkaBatchCut,
         Self::NoAnnotationsFromSnapshots,
+        Self::PublishesOvertake,
+        Self::PredecessorNotChecked,
+        Self::AnyBatchBegins,
+        Self::GreatestTimeOfLastChunk,
     ];
 }
 

@@ -19,8 +19,16 @@ pub const TIME_CORRECTIONS: u32 = 2;
 pub const KAFKA_BATCHES: u32 = 2;
 /// Topics have [`Annotations`](crate::meta::Annotations), in the log and the snapshots of the metadata shard.
 pub const ANNOTATIONS: u32 = 2;
+/// A forwarded publish names its place among those of its connection.
+pub const PUBLISH_ORDER: u32 = 3;
+/// Batches may be [large](crate::record::Batch::is_large), and messages may have many headers.
+pub const LARGE_BATCHES: u32 = 3;
+/// Peers request the greatest timestamps in the parts of a partition.
+pub const TIME_INDEX: u32 = 3;
+/// [`MetaCommand::UpdateTopic`](crate::meta::MetaCommand::UpdateTopic) in the log of the metadata shard.
+pub const TOPIC_UPDATES: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.
-pub const NEWEST: u32 = ADDRESSES;
+pub const NEWEST: u32 = PUBLISH_ORDER;

@@ -31,14 +31,22 @@ pub const FOREIGN_GROUPS_MAX: usize = 75;
 pub const PARTITIONS_MAX: u16 = 1024;
 /// Bytes in the name of a topic, publisher or subscriber.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Default limit for the key, headers and value of a message together, in bytes.
+/// Limit for the key, headers and value of a message together, in bytes, if its topic has none of its own.
 pub const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
-/// Bytes in a record batch. A batch is one entry of a replicated log.
+/// The highest limit that a topic can have.
+pub const MESSAGE_BYTES_MAX: usize = 10 << 20;
+/// Bytes in a record batch, unless it is [large](crate::record::Batch::is_large). A batch is one entry of a replicated log.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Records in a batch.
+/// Bytes in a large batch: room for the largest message with the lengths of all its headers.
+pub const LARGE_BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
+/// Bytes of a Kafka producer's records after decompression. They are never in memory together, so this only limits time.
+pub const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+/// Records in a batch, unless it is large.
 pub const BATCH_RECORDS_MAX: u32 = 65_536;
-/// Headers in a message.
-pub const HEADERS_MAX: usize = 64;
+/// Headers in a message. A decoded header needs a hundred times the bytes of an empty encoded one.
+pub const HEADERS_MAX: usize = 100_000;
+/// Headers in a message below [`feature::LARGE_BATCHES`](crate::feature::LARGE_BATCHES).
+pub const OLD_HEADERS_MAX: usize = 64;
 /// Batches remembered per producer and partition, so that a retry gets the original response.
 pub const DEDUPLICATION_BATCHES: usize = 5;
 /// Producers remembered per slot. When the limit is reached, new producers are refused until others expire.

@@ -7,6 +7,7 @@ pub mod change;
 pub mod command;
 mod placement;
 pub mod rebalancer;
+pub mod settings;
 mod snapshot;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,6 +30,7 @@ pub use annotations::Annotations;
 pub use change::{Change, ChangeError, Changed, MemberAddresses, NewMember};
 pub use command::MetaCommand;
 pub use placement::{Placement, Replica};
+pub use settings::{StoredSettings, TopicUpdate, TypedSettings};
 
 /// A peer that belongs to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,6 +34,8 @@
 #[cfg(feature = "compression")]
 mod compression;
 pub mod kafka;
+mod plain;
+mod timestamps;
 
 use bytes::Bytes;
 use serde::de::Error as _;
@@ -44,7 +46,9 @@ use crate::failpoints::{self, Failpoint};
 use crate::ids::ProducerId;
 use crate::{feature, limits};
 
-use self::kafka::{KafkaBatch, KafkaBatchError};
+use self::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, RecordReader};
+use self::plain::{read_record, skip_record, write_record};
+pub use self::timestamps::greatest_timestamp_ms;
 
 /// "HCB" and the format version.
 const MAGIC: u32 = u32::from_le_bytes(*b"HCB\x01");
@@ -56,7 +60,6 @@ pub const HEADER_BYTES: usize = 48;
 pub const RECORD_BYTES_MIN: usize = 12;
 const CHECKED_FROM: usize = 12;
 const PLAIN_BYTES_AT: usize = 44;
-const NO_KEY: u32 = u32::MAX;
 
 /// The header of a message with a null value. Kafka clients distinguish null from an empty value: it often means that the key was
 /// deleted.
@@ -163,7 +166,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Encodes records as a batch.
+    /// Encodes records as a batch. Only a single record can make it [large](Self::is_large).
     ///
     /// # Errors
     /// [`BatchError::Count`] or [`BatchError::TooLarge`].
@@ -175,7 +178,7 @@ impl Batch {
         let mut count = 0u32;
         for record in records {
             let total = out.len() + record.encoded_bytes();
-            if total > limits::BATCH_BYTES_MAX {
+            if total > limits::BATCH_BYTES_MAX && (count > 0 || total > limits::LARGE_BATCH_BYTES_MAX) {
                 return Err(BatchError::TooLarge(total));
             }
             write_record(&mut out, record);
@@ -185,30 +188,29 @@ impl Batch {
         Ok(Self::with_header(MAGIC, out, count, producer))
     }
 
-    /// Wraps the batch of a Kafka producer, after a check of its records.
+    /// Wraps the batch of a Kafka producer, after a check of its records. They may have `limit` bytes after decompression.
     ///
     /// # Errors
-    /// [`BatchError::Kafka`], or [`BatchError::TooLarge`] if clients of hcube could not read the batch.
+    /// [`BatchError::Kafka`].
     pub fn from_kafka(
         producer: BatchProducer,
         sent: &KafkaBatch,
-    ) -> Result<(Self, BatchSummary), BatchError> {
-        let checked = sent.check_records()?;
-        let (plain_bytes, bytes) = (HEADER_BYTES + checked.plain_bytes, HEADER_BYTES + sent.bytes().len());
-        if plain_bytes.max(bytes) > limits::BATCH_BYTES_MAX {
-            return Err(BatchError::TooLarge(plain_bytes.max(bytes)));
+        limit: usize,
+    ) -> Result<(Self, CheckedRecords), BatchError> {
+        let mut checked = sent.check_records(limit)?;
+        let mut out = Vec::with_capacity(HEADER_BYTES + sent.bytes().len());
+        out.resize(HEADER_BYTES, 0);
+        if checked.is_consecutive {
+            kafka::store(&mut out, sent, &checked);
+        } else if kafka::store_part(&mut out, sent.bytes(), 0..checked.count, sent.time_source)?.count
+            < checked.count
+        {
+            return Err(KafkaBatchError::Record(DecodeError::Invalid("offset")).into());
         }
-        let mut out = Vec::with_capacity(bytes);
-        out.resize(PLAIN_BYTES_AT, 0);
-        out.u32(length_u32(plain_bytes));
-        kafka::place(&mut out, 0, sent.bytes());
-        let count = if failpoints::is_enabled(Failpoint::KafkaCount) {
-            sent.records_count().max(2) - 1
-        } else {
-            sent.records_count()
-        };
-        let batch = Self::with_header(KAFKA_MAGIC, out, count, producer);
-        Ok((if checked.is_consecutive { batch } else { batch.plain()? }, checked.summary))
+        if failpoints::is_enabled(Failpoint::KafkaCount) {
+            checked.count = checked.count.max(2) - 1;
+        }
+        Ok((Self::with_kafka_header(out, &checked, producer), checked))
     }
 
     /// Parses a batch and checks its header, length and checksum, but not the individual records.
@@ -224,7 +226,7 @@ impl Batch {
         if bytes.len() < header_bytes {
             return Err(BatchError::Magic);
         }
-        if bytes.len() > limits::BATCH_BYTES_MAX {
+        if bytes.len() > limits::LARGE_BATCH_BYTES_MAX {
             return Err(BatchError::TooLarge(bytes.len()));
         }
         let expected = field_u32(&bytes, 4) as usize;
@@ -235,7 +237,7 @@ impl Batch {
             return Err(BatchError::Checksum);
         }
         let batch = Self { bytes };
-        check_count(batch.records_count())?;
+        check_count(if batch.is_kafka() { batch.records_count().min(1) } else { batch.records_count() })?;
         Ok(batch)
     }
 
@@ -244,13 +246,26 @@ impl Batch {
     /// # Errors
     /// Those of [`Batch::parse`].
     pub fn parse_plain(bytes: Bytes) -> Result<Self, BatchError> {
-        Self::parse(bytes).and_then(|batch| if batch.is_kafka() { Err(BatchError::Magic) } else { Ok(batch) })
+        match Self::parse(bytes)? {
+            batch if batch.is_kafka() => Err(BatchError::Magic),
+            batch if batch.is_large() && batch.records_count() > 1 => {
+                Err(BatchError::TooLarge(batch.bytes.len()))
+            }
+            batch => Ok(batch),
+        }
     }
 
     /// Whether this is the batch of a Kafka producer.
     #[must_use]
     pub fn is_kafka(&self) -> bool {
         field_u32(&self.bytes, 0) == KAFKA_MAGIC
+    }
+
+    /// Whether the batch exceeds [`limits::BATCH_BYTES_MAX`] or [`limits::BATCH_RECORDS_MAX`], as it is or in format version 1.
+    /// Peers store such batches from [`feature::LARGE_BATCHES`] on. Clients of hcube receive them in [parts](Self::part).
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        is_large(&self.bytes)
     }
 
     /// The same records in format version 1, which all clients and peers can read.
@@ -352,7 +367,7 @@ impl Batch {
     /// [`BatchError::Record`] for the first invalid record.
     pub fn records(&self) -> Result<Vec<Record>, BatchError> {
         // `collect` cannot know the length of results, and would grow its vector.
-        let mut records = Vec::with_capacity(self.records_count() as usize);
+        let mut records = Vec::with_capacity(self.records_count().min(limits::BATCH_RECORDS_MAX) as usize);
         for record in self.each_record() {
             records.push(record?);
         }
@@ -368,17 +383,31 @@ impl Batch {
     pub fn records_from(&self, first: u32) -> impl Iterator<Item = Result<Record, BatchError>> + use<> {
         let count = self.records_count();
         let mut records = if self.is_kafka() {
-            EncodedRecords::Kafka(kafka::payload(&self.bytes.slice(HEADER_BYTES..)))
+            EncodedRecords::Kafka(kafka::records_from(&self.bytes.slice(HEADER_BYTES..), first.min(count)))
         } else {
             EncodedRecords::Plain(Reader::new(
                 self.bytes.slice(self.position(HEADER_BYTES, first.min(count))..),
             ))
         };
-        if let EncodedRecords::Kafka(Ok(payload)) = &mut records {
-            // A record that cannot be skipped leaves the others unreadable too.
-            (0..first.min(count)).try_for_each(|_| kafka::skip(payload)).unwrap_or_else(|_| payload.clear());
-        }
         (first..count).map(move |index| records.read(index))
+    }
+
+    /// The records from this one on, in the same format and without a producer. Those of Kafka producers keep their timestamps and
+    /// null values. The part ends before it would become [large](Self::is_large), but has at least one record.
+    ///
+    /// # Errors
+    /// [`BatchError::Count`] if there is no such record, [`BatchError::Kafka`].
+    pub fn part(&self, first: u32) -> Result<Self, BatchError> {
+        let count = self.records_count();
+        if !self.is_kafka() || first >= count {
+            return self.slice(first..count);
+        }
+        let records =
+            if failpoints::is_enabled(Failpoint::KafkaBatchCut) { 0..count - first } else { first..count };
+        let mut out = vec![0; HEADER_BYTES];
+        let part =
+            kafka::store_part(&mut out, &self.bytes.slice(HEADER_BYTES..), records, self.time_source())?;
+        Ok(Self::with_kafka_header(out, &part, BatchProducer::default()))
     }
 
     /// A batch with some of the records, in format version 1 and without a producer.
@@ -389,8 +418,7 @@ impl Batch {
         let count = records.end.min(self.records_count()).saturating_sub(records.start);
         check_count(count)?;
         if self.is_kafka() {
-            let start = if failpoints::is_enabled(Failpoint::KafkaBatchCut) { 0 } else { records.start };
-            return self.plain()?.slice(start..start + count);
+            return self.plain()?.slice(records);
         }
         let first = self.position(HEADER_BYTES, records.start);
         let end = self.position(first, count);
@@ -447,6 +475,12 @@ impl Batch {
         at
     }
 
+    fn with_kafka_header(mut out: Vec<u8>, records: &CheckedRecords, producer: BatchProducer) -> Self {
+        let plain_bytes = length_u32(HEADER_BYTES + records.plain_bytes);
+        out[PLAIN_BYTES_AT..HEADER_BYTES].copy_from_slice(&plain_bytes.to_le_bytes());
+        Self::with_header(KAFKA_MAGIC, out, records.count, producer)
+    }
+
     /// Writes the header of an encoded batch, except for its last field.
     fn with_header(magic: u32, mut out: Vec<u8>, count: u32, producer: BatchProducer) -> Self {
         let mut head = Vec::with_capacity(PLAIN_BYTES_AT);
@@ -468,25 +502,31 @@ impl Batch {
 #[must_use]
 pub fn plain_bytes(encoded: &[u8]) -> usize {
     if encoded.len() > HEADER_BYTES && field_u32(encoded, 0) == KAFKA_MAGIC {
-        (field_u32(encoded, PLAIN_BYTES_AT) as usize).min(limits::BATCH_BYTES_MAX)
+        (field_u32(encoded, PLAIN_BYTES_AT) as usize).min(limits::LARGE_BATCH_BYTES_MAX)
     } else {
         encoded.len()
     }
 }
 
+/// See [`Batch::is_large`]. Also for batches that were not parsed yet.
+#[must_use]
+pub fn is_large(encoded: &[u8]) -> bool {
+    encoded.len().max(plain_bytes(encoded)) > limits::BATCH_BYTES_MAX
+        || (encoded.len() > HEADER_BYTES && field_u32(encoded, 12) > limits::BATCH_RECORDS_MAX)
+}
+
 /// The records of a batch that are not decoded yet.
 enum EncodedRecords {
     Plain(Reader),
-    Kafka(Result<Bytes, KafkaBatchError>),
+    Kafka(Result<RecordReader, KafkaBatchError>),
 }
 
 impl EncodedRecords {
     #[inline]
     fn read(&mut self, index: u32) -> Result<Record, BatchError> {
-        let invalid = |source| BatchError::Record { index, source };
         match self {
-            Self::Plain(reader) => read_record(reader).map_err(invalid),
-            Self::Kafka(Ok(payload)) => kafka::read_record(payload).map_err(invalid),
+            Self::Plain(reader) => read_record(reader).map_err(|source| BatchError::Record { index, source }),
+            Self::Kafka(Ok(reader)) => Ok(reader.next_record()?),
             Self::Kafka(Err(error)) => Err(error.clone().into()),
         }
     }
@@ -515,73 +555,6 @@ fn check_count(count: u32) -> Result<(), BatchError> {
 
 fn field_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
-}
-
-fn write_record(out: &mut Vec<u8>, record: &Record) {
-    out.u32(length_u32(record.encoded_bytes() - 4));
-    out.u32(record.key.as_ref().map_or(NO_KEY, |key| length_u32(key.len())));
-    out.u32(length_u32(record.headers.len()));
-    if let Some(key) = &record.key {
-        out.extend_from_slice(key);
-    }
-    for (name, value) in &record.headers {
-        out.text(name);
-        out.bytes(value);
-    }
-    out.extend_from_slice(&record.value);
-}
-
-fn read_record(reader: &mut Reader) -> Result<Record, DecodeError> {
-    let mut body = Reader::new(reader.bytes("record")?);
-    let key_length = body.u32("key length")?;
-    let headers = body.u32("header count")?;
-    if headers as usize > limits::HEADERS_MAX {
-        return Err(DecodeError::Invalid("header count"));
-    }
-    let key = match key_length {
-        NO_KEY => None,
-        length => Some(body.take(length as usize, "key")?),
-    };
-    let headers = (0..headers)
-        .map(|_| Ok((body.text("header name")?, body.bytes("header value")?)))
-        .collect::<Result<_, DecodeError>>()?;
-    Ok(Record { key, headers, value: body.rest() })
-}
-
-/// Skips a record after the same checks as in [`read_record`].
-fn skip_record(rest: &mut &[u8]) -> Result<BatchSummary, DecodeError> {
-    let mut body = skip_bytes(rest, "record")?;
-    let key_length = skip_u32(&mut body, "key length")?;
-    let headers = skip_u32(&mut body, "header count")?;
-    if headers as usize > limits::HEADERS_MAX {
-        return Err(DecodeError::Invalid("header count"));
-    }
-    // The body consists of key, headers and value, and two `u32` lengths per header.
-    let payload_bytes_max = body.len().saturating_sub(8 * headers as usize);
-    if key_length != NO_KEY {
-        skip(&mut body, key_length as usize, "key")?;
-    }
-    for _ in 0..headers {
-        let name = skip_bytes(&mut body, "header name")?;
-        std::str::from_utf8(name).map_err(|_| DecodeError::Invalid("header name"))?;
-        skip_bytes(&mut body, "header value")?;
-    }
-    Ok(BatchSummary { payload_bytes_max, has_headers: headers > 0 })
-}
-
-fn skip<'b>(rest: &mut &'b [u8], length: usize, what: &'static str) -> Result<&'b [u8], DecodeError> {
-    let (taken, left) = rest.split_at_checked(length).ok_or(DecodeError::Truncated(what))?;
-    *rest = left;
-    Ok(taken)
-}
-
-fn skip_u32(rest: &mut &[u8], what: &'static str) -> Result<u32, DecodeError> {
-    Ok(field_u32(skip(rest, 4, what)?, 0))
-}
-
-fn skip_bytes<'b>(rest: &mut &'b [u8], what: &'static str) -> Result<&'b [u8], DecodeError> {
-    let length = skip_u32(rest, what)?;
-    skip(rest, length as usize, what)
 }
 
 #[cfg(test)]

@@ -102,6 +102,10 @@ pub struct HypercubeTopicSpec {
     /// When old messages are deleted. By default, all messages are kept.
     #[serde(default)]
     pub retention: TopicRetention,
+    /// Maximum size of a message, and of a batch of a Kafka producer, such as `4Mi`. At most `10Mi`. Without this field,
+    /// the topic keeps its limit, which is `1Mi` at first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_message_size: Option<ByteAmount>,
     /// Number of additional replicas that serve reads and do not vote.
     #[serde(default)]
     #[schemars(range(min = 0, max = 16))]

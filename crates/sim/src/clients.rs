@@ -4,6 +4,7 @@
 mod access;
 mod greedy;
 mod lifecycle;
+mod pipelined;
 mod publisher;
 mod subscriber;
 mod workers;
@@ -26,6 +27,7 @@ use crate::streams::{once_in, pick};
 use access::AccessClient;
 use greedy::Greedy;
 use lifecycle::Lifecycle;
+use pipelined::PipelinedPublisher;
 use subscriber::SimSubscriber;
 use workers::Workers;
 
@@ -34,6 +36,7 @@ pub(crate) use publisher::{SimPublisher, pull, values};
 const TOPICS: u128 = 3;
 /// Number of clients that create and delete topics.
 const LIFECYCLE_CLIENTS: u64 = 3;
+/// Partitions of each topic that the publishers share.
 pub(crate) const PARTITIONS: u16 = 3;
 /// Topics and partitions of the subscribers. Most have the same one, so that their polls are coalesced.
 const SUBSCRIPTIONS: [(usize, u16); 6] = [(0, 0), (0, 0), (0, 0), (0, 0), (1, 1), (1, 1)];
@@ -54,6 +57,7 @@ pub(crate) struct Clients {
     publishers: Vec<SimPublisher>,
     /// Requests of publishers, with their timeouts.
     publishes: BTreeMap<RequestId, (usize, u64)>,
+    pub pipelined: [PipelinedPublisher; 2],
     reads: BTreeMap<RequestId, PendingRead>,
     subscribers: Vec<SimSubscriber>,
     /// Polls of subscribers, with their timeouts.
@@ -97,8 +101,14 @@ impl Clients {
         };
         let subscribers =
             SUBSCRIPTIONS.map(|(topic, partition)| SimSubscriber::new(topics[topic].clone(), partition));
+        // No other client publishes to these partitions, so their chunks have only these timestamps.
+        let pipelined = [(PARTITIONS, false), (PARTITIONS + 1, true)].map(|(partition, has_sequences)| {
+            let shard = slot_of(&topics[2].name, partition, slots).into();
+            PipelinedPublisher::new(topics[2].clone(), partition, shard, has_sequences)
+        });
         Self {
             slots,
+            pipelined,
             publishers: (0..publishers).map(publisher).collect(),
             topics,
             publishes: BTreeMap::new(),
@@ -119,6 +129,12 @@ impl Clients {
         self.topics.iter().map(|topic| topic.name.clone()).collect()
     }
 
+    /// The number of partitions of a topic.
+    pub fn partitions(&self, topic: &TopicRef) -> u16 {
+        let further = self.pipelined.iter().filter(|publisher| publisher.partition_id().0 == topic.id);
+        further.fold(PARTITIONS, |count, _| count + 1)
+    }
+
     pub fn shard(&self, topic: &Name, partition: u16) -> ShardId {
         slot_of(topic, partition, self.slots).into()
     }
@@ -130,7 +146,7 @@ impl Clients {
             let request = Request::CreateTopic {
                 name: topic.name.clone(),
                 id: topic.id,
-                partitions: PARTITIONS,
+                partitions: self.partitions(topic),
                 retention: clocks::RETENTION,
                 owner: String::new(),
             };
@@ -145,6 +161,7 @@ impl Clients {
 
     /// Sends a request for every idle publisher: a retry, or a new batch if `new` is set.
     pub fn publish(&mut self, sim: &mut Simulation, targets: &[usize], new: bool) {
+        self.pipelined.iter_mut().for_each(|publisher| publisher.run(sim, targets, new));
         let busy: Vec<usize> = self.publishes.values().map(|(publisher, _)| *publisher).collect();
         for number in (0..self.publishers.len()).filter(|number| !busy.contains(number)) {
             if !new && self.publishers[number].in_flight.is_none() {
@@ -244,6 +261,8 @@ impl Clients {
         self.check_path(sim, &reply.path);
         if let Some((number, _)) = self.publishes.remove(&id) {
             self.handle_publish_result(sim, number, reply.result);
+        } else if let Some(publisher) = self.pipelined.iter_mut().find(|publisher| publisher.sent(id)) {
+            publisher.handle_result(sim, id, reply.result);
         } else if let Some(read) = self.reads.remove(&id) {
             if let Ok(Answer::Pulled { from, batches, .. }) = reply.result {
                 check!(
@@ -350,6 +369,7 @@ impl Clients {
     pub fn are_done(&self) -> bool {
         self.greedy.is_done()
             && self.access.is_done()
+            && self.pipelined.iter().all(PipelinedPublisher::is_done)
             && self.publishers.iter().all(|publisher| publisher.in_flight.is_none())
     }
 
@@ -363,8 +383,9 @@ impl Clients {
         let waiting = self.publishers.iter().filter(|publisher| publisher.in_flight.is_some());
         let waiting: Vec<u64> = waiting.map(|publisher| publisher.number).collect();
         let (lifecycles, access) = (&self.lifecycles, &self.access);
+        let connections = self.pipelined.each_ref().map(PipelinedPublisher::is_done);
         format!(
-            "publishers without acknowledgement {waiting:?}; topic life cycles {lifecycles:?}; {access:?}"
+            "publishers without acknowledgement {waiting:?}; connections done {connections:?}; topic life cycles {lifecycles:?}; {access:?}"
         )
     }
 

@@ -13,6 +13,8 @@ pub struct RunReport {
     pub commits: u64,
     /// Those that are stored as a Kafka producer sent them.
     pub kafka_batches: u64,
+    /// Acknowledged batches of connections with several in flight.
+    pub pipelined: u64,
     /// Acknowledged records. All of them were found again.
     pub records: u64,
     /// Elections.

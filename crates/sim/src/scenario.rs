@@ -240,11 +240,16 @@ impl Run {
     /// Reads all replicas completely and compares them.
     fn check(&mut self) {
         for topic in self.clients.topics.clone() {
-            for partition in 0..PARTITIONS {
+            for partition in 0..self.clients.partitions(&topic) {
                 let content = self.read_all_replicas(&topic, partition);
                 let invariants = &mut self.sim.invariants;
                 let at = (topic.id, partition);
                 invariants.acknowledged.check(&mut invariants.offsets, at, &content);
+                for publisher in
+                    self.clients.pipelined.iter().filter(|publisher| publisher.partition_id() == at)
+                {
+                    publisher.check(&self.sim, &content);
+                }
                 self.wait_for_subscribers(&topic, partition, content.len() as u64);
             }
         }
@@ -365,6 +370,7 @@ impl Run {
             trace: sim.trace(),
             commits: self.clients.sum(|publisher| publisher.acknowledged_batches),
             kafka_batches: self.clients.sum(|publisher| publisher.kafka_batches),
+            pipelined: self.clients.pipelined.iter().map(|publisher| publisher.acknowledged()).sum(),
             records: sim.invariants.acknowledged.count() as u64,
             elections: sim.invariants.leaders.elections,
             retries: self.clients.sum(|publisher| publisher.retries),

@@ -9,7 +9,7 @@ mod reset_founder;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::{Config, Event, Now, Reply, Request, RequestId};
+use hcube_broker::{Config, Event, Now, PublishConnection, Reply, Request, RequestId};
 use hcube_core::ids::Incarnation;
 use hcube_core::meta::Meta;
 
@@ -238,7 +238,25 @@ impl Simulation {
     pub fn send_request(&mut self, at: usize, request: Request, timeout_ms: u32) -> RequestId {
         self.next_request += 1;
         let id = RequestId(self.next_request);
-        self.schedule(at, 0, ScheduledEvent::Event(Event::Request { id, request, timeout_ms }));
+        self.schedule(
+            at,
+            0,
+            ScheduledEvent::Event(Event::Request { id, request, timeout_ms, connection: None }),
+        );
+        id
+    }
+
+    /// Gives a publish to a running peer at once. In the queue, a pause of the machine could change its order.
+    pub fn send_in_order(
+        &mut self,
+        at: usize,
+        request: Request,
+        timeout_ms: u32,
+        connection: PublishConnection,
+    ) -> RequestId {
+        self.next_request += 1;
+        let id = RequestId(self.next_request);
+        self.handle_event(at, Event::Request { id, request, timeout_ms, connection: Some(connection) });
         id
     }
 

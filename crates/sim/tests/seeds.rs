@@ -113,8 +113,9 @@ fn acknowledged_records_survive_all_faults() {
     for (name, count) in kinds {
         assert!(count > 0, "there were no {name}");
     }
-    let happened: [(&str, Count); 25] = [
+    let happened: [(&str, Count); 26] = [
         ("batches in Kafka's format", |r| r.kafka_batches),
+        ("pipelined batches", |r| r.pipelined),
         ("compactions", |r| r.events.compactions),
         ("pinned segments", |r| r.events.left_in_segments),
         ("merges of files", |r| r.events.merges),

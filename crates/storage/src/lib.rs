@@ -392,7 +392,16 @@ impl ReadResult<'_> {
         self.records += end.saturating_sub(base_offset.max(self.plan.from));
         self.bytes = bytes;
         self.next = Some(end);
-        self.batches.push(without_deleted(batch, &parsed, self.plan.log_start)?);
+        if base_offset < self.plan.log_start {
+            let from = self.plan.from.max(self.plan.log_start);
+            let part = part_from(&parsed, base_offset, from)?;
+            self.batches.push(StoredBatch { base_offset: from, timestamp_ms, batch: part.bytes().clone() });
+            if from + u64::from(part.records_count()) < end {
+                return Ok(false);
+            }
+        } else {
+            self.batches.push(batch);
+        }
         Ok(self.bytes < self.plan.max_bytes && self.records < self.plan.max_records)
     }
 }
@@ -406,14 +415,8 @@ fn check_batch(batch: &Bytes, (topic, partition): PartitionId, base_offset: u64)
     })
 }
 
-/// Cuts off the records below the log start. Copies the others.
-fn without_deleted(stored: StoredBatch, batch: &Batch, log_start: u64) -> Result<StoredBatch, ReadError> {
-    let deleted = u32::try_from(log_start.saturating_sub(stored.base_offset)).unwrap_or(u32::MAX);
-    if deleted == 0 {
-        return Ok(stored);
-    }
-    let rest = batch.slice(deleted..u32::MAX).map_err(|error| {
-        ReadError::Failed(format!("no record at offset {log_start}, where the partition begins: {error}"))
-    })?;
-    Ok(StoredBatch { base_offset: log_start, batch: rest.bytes().clone(), ..stored })
+/// Copies the records from an offset on. Of a large batch, only some of them fit into a part.
+fn part_from(batch: &Batch, base_offset: u64, from: u64) -> Result<Batch, ReadError> {
+    let part = batch.part(u32::try_from(from - base_offset).unwrap_or(u32::MAX));
+    part.map_err(|error| ReadError::Failed(format!("no record at offset {from}: {error}")))
 }

@@ -183,9 +183,9 @@ impl Core {
                 drop(permit);
             }
             CoreInput::Events(events) => events.into_iter().for_each(|event| self.handle_event(event)),
-            CoreInput::Request(ClientRequest { id, request, timeout_ms, reply }) => {
+            CoreInput::Request(ClientRequest { id, request, timeout_ms, connection, reply }) => {
                 self.replies.insert(id, reply);
-                self.handle_event(Event::Request { id, request, timeout_ms });
+                self.handle_event(Event::Request { id, request, timeout_ms, connection });
             }
             CoreInput::Invitation { incarnation, reply } => {
                 // The receiver may be gone if the connection has just closed.
@@ -317,6 +317,9 @@ impl Outputs {
     }
 }
 
+/// Whether a read needs neither the disk nor the time to cut deleted records from a batch.
 fn in_memory(plan: &ReadPlan) -> bool {
-    plan.sources.iter().all(|piece| matches!(piece, BatchSource::Memory(_)))
+    let is_ready =
+        |source: &_| matches!(source, BatchSource::Memory(stored) if stored.base_offset >= plan.log_start);
+    plan.sources.iter().all(is_ready)
 }

@@ -94,7 +94,7 @@ pub(super) fn with_resources(
     let (permit, memory) = match response.body().len() {
         Some(length) => {
             if is_safe {
-                memory.grow(length)?;
+                memory.grow_for_messages(length)?;
             } else {
                 memory.grow_unchecked(length);
             }

@@ -11,20 +11,21 @@ use super::body::{RequestBody, Response};
 use super::context::RequestContext;
 use super::error::ServeError;
 use super::response;
-use crate::service::append::{Appended, AppendedBatches, append_batch, append_message, append_messages};
+use crate::service::append::{
+    Appended, AppendedBatches, append_batch, append_message, append_messages, publish_target,
+};
 use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::PUBLISH;
 
 /// Messages of 100 bytes need this many times the memory of their text while they are parsed and stored.
 const PARSED_RATIO: usize = 4;
 
 /// `POST /v1/topics/{topic}/messages`
 pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> Result<Response, ServeError> {
-    let limits = context.service.config.publish;
     let request = PublishRequest::parse(&context.parts.headers, context.parts.uri.query())?;
     // Rejects an unknown topic before the client has sent the body.
-    context.broker.topic(context.name(), PUBLISH).await?;
+    let (_, settings) = publish_target(&context.broker, context.name(), 0).await?;
+    let limits = context.service.config.publish_limits(&settings);
     context.connection.limits.rates.admit_publish(&context.broker, 0)?;
     let too_large = match request.format {
         PublishFormat::Single => Code::MessageTooLarge,

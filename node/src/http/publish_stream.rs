@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::stream::{FrameReader, PROTOCOL, Publish, PublishResult, StreamAck};
-use hcube_api::{Problem, messages::PublishRequest};
-use hcube_core::record::Batch;
+use hcube_api::{Code, Problem, messages::PublishRequest};
+use hcube_core::meta::TypedSettings;
 use hcube_core::topic::Name;
 use http::header::{CONNECTION, UPGRADE};
 use http::request::Parts;
@@ -29,9 +29,10 @@ use super::record::RequestRecord;
 use super::response;
 use super::socket::{ClientSocket, WRITE_TIMEOUT, into_socket};
 use crate::service::Service;
-use crate::service::append::append_batch;
+use crate::service::append::{OrderedAppender, publish_target};
 use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
+use crate::service::caller::PUBLISH;
 use crate::service::limits::ConnectionRequest;
 use crate::service::phase::{Phase, closed};
 
@@ -108,6 +109,7 @@ impl PublishStream {
     ) -> io::Result<()> {
         let (mut reader, mut writer) = tokio::io::split(socket);
         let mut reader = received.chain(&mut reader);
+        let appender = OrderedAppender::new();
         let mut frames = FrameReader::default();
         let mut in_flight = FuturesUnordered::new();
         let (mut bytes, mut bytes_since_yield) = (0, 0);
@@ -117,11 +119,15 @@ impl PublishStream {
         // The memory of the incomplete frame, and the time at which its first byte arrived.
         let mut memory = None;
         let mut begun: Option<Instant> = None;
+        // Set while that frame needs the memory of the batches in flight.
+        let mut lacks_memory = false;
         // Set while the client's tenant has exceeded its rate, also with earlier connections.
         let mut resume_at = self.connection.limits.rates.delay_stream(&self.broker, 0, 0);
         while is_reading || !in_flight.is_empty() {
-            let has_room =
-                in_flight.len() < in_flight_max && bytes < IN_FLIGHT_BYTES_MAX && resume_at.is_none();
+            let has_room = in_flight.len() < in_flight_max
+                && bytes < IN_FLIGHT_BYTES_MAX
+                && resume_at.is_none()
+                && !lacks_memory;
             if !has_room {
                 // The client cannot send while this peer does not read, so its timeout starts again.
                 begun = begun.map(|_| Instant::now());
@@ -142,6 +148,7 @@ impl PublishStream {
                     }
                     timeout(WRITE_TIMEOUT, send(&mut writer, &out)).await??;
                     out.clear();
+                    lacks_memory = false;
                 }
                 () = sleep_until(resume_at), if is_reading && resume_at.is_some() => {
                     resume_at = self.connection.limits.rates.delay_stream(&self.broker, 0, 0);
@@ -156,7 +163,7 @@ impl PublishStream {
                         while let Some(frame) = frames.next_frame().map_err(io::Error::other)? {
                             bytes += frame.len();
                             bytes_since_yield += frame.len();
-                            in_flight.push(self.publish(ParsedFrame::parse(&self.service, frame).await));
+                            in_flight.push(self.publish(appender, frame).await);
                             (memory, begun) = (None, None);
                         }
                         let (batches, received) = (in_flight.len() - batches, bytes - bytes_before);
@@ -170,7 +177,12 @@ impl PublishStream {
                         }
                         if frames.buffered_bytes() > UNRESERVED_BYTES_MAX {
                             let memory = memory.get_or_insert_with(|| self.connection.request_memory().waiting_for_client());
-                            memory.grow(frames.buffered_bytes()).map_err(|full| io::Error::other(full.to_string()))?;
+                            if let Err(full) = memory.grow(frames.buffered_bytes()) {
+                                if in_flight.is_empty() {
+                                    return Err(io::Error::other(full.to_string()));
+                                }
+                                lacks_memory = true;
+                            }
                         }
                     }
                 },
@@ -179,34 +191,57 @@ impl PublishStream {
         writer.shutdown().await
     }
 
-    /// Publishes the batch of a frame. These futures are first polled in the order of their frames. The batches of one producer
-    /// therefore reach the core in order.
-    async fn publish(&self, frame: ParsedFrame) -> Completed {
-        let ParsedFrame { began, number, frame_bytes, publish } = frame;
-        let (topic, result) = match publish {
-            Ok((topic, partition, batch)) => {
-                let result = self.store(&topic, partition, batch, frame_bytes).await;
-                (Some(topic), result)
+    /// Sends the batch of a frame to the core, and returns a future for its outcome.
+    async fn publish(&self, appender: OrderedAppender, frame: Bytes) -> impl Future<Output = Completed> {
+        let (began, frame_bytes) = (Instant::now(), frame.len());
+        // The number comes first, so the outcome of an invalid frame can carry it too.
+        let number = frame.first_chunk().map_or(0, |number| u32::from_le_bytes(*number));
+        let (topic, sent) = match Publish::decode(frame) {
+            Ok(publish) => {
+                (Some(publish.topic.clone()), self.send_batch(appender, publish, frame_bytes).await)
             }
-            Err(problem) => (None, Err(problem)),
+            Err(error) => (None, Err(Problem::invalid(error.to_string()))),
         };
-        let status = result.as_ref().map_or_else(Problem::status_code, |_| StatusCode::OK);
-        let topic = topic.as_ref().map_or("", Name::as_str);
-        self.record.batch_ended(&self.service, &self.broker.caller, topic, status, began);
-        (PublishResult { number, result: result.map_err(Box::new) }, frame_bytes)
+        async move {
+            let result = match sent {
+                Ok(ack) => ack.await,
+                Err(problem) => Err(problem),
+            };
+            let status = result.as_ref().map_or_else(Problem::status_code, |_| StatusCode::OK);
+            let topic = topic.as_ref().map_or("", Name::as_str);
+            self.record.batch_ended(&self.service, &self.broker.caller, topic, status, began);
+            (PublishResult { number, result: result.map_err(Box::new) }, frame_bytes)
+        }
     }
 
-    async fn store(
+    async fn send_batch(
         &self,
-        topic: &Name,
-        partition: u16,
-        batch: Batch,
+        appender: OrderedAppender,
+        publish: Publish,
         frame_bytes: usize,
-    ) -> Result<StreamAck, Problem> {
-        let _resources = self.connection.admit_batch(&self.broker, frame_bytes)?;
-        let appended = append_batch(&self.broker, topic, partition, &batch).await?;
-        let leader = appended.path.last().copied().unwrap_or(self.broker.handle.status().vertex);
-        Ok(StreamAck { ack: appended.ack, leader, partitions: appended.partitions })
+    ) -> Result<impl Future<Output = Result<StreamAck, Problem>>, Problem> {
+        let resources = self.connection.admit_batch(&self.broker, frame_bytes)?;
+        let (topic, settings) = publish_target(&self.broker, &publish.topic, publish.partition).await?;
+        let check = |settings| {
+            let (batch, limits) = (publish.batch.clone(), self.service.config.publish_limits(&settings));
+            // Large batches are checked on another thread, because this one also runs the core.
+            run_blocking(frame_bytes, move || PublishRequest::batch(batch, limits))
+        };
+        let batch = match check(settings).await {
+            // The client may have raised the limit through another peer a moment ago.
+            Err(problem) if problem.code == Code::MessageTooLarge => {
+                let current = Box::pin(self.broker.topic_with_settings(&publish.topic, PUBLISH)).await;
+                check(TypedSettings::of(&current.map_err(|_| problem)?.1.annotations)).await?
+            }
+            batch => batch?,
+        };
+        let appended = appender.append(&self.broker, &topic, publish.partition, batch, false)?;
+        Ok(async move {
+            let appended = appended.await?;
+            drop(resources);
+            let leader = appended.path.last().copied().unwrap_or(self.broker.handle.status().vertex);
+            Ok(StreamAck { ack: appended.ack, leader, partitions: appended.partitions })
+        })
     }
 }
 
@@ -220,27 +255,4 @@ async fn send(writer: &mut WriteHalf<ClientSocket>, bytes: &[u8]) -> io::Result<
     writer.write_all(bytes).await?;
     // TLS records that do not fit into the socket are only sent by a flush.
     writer.flush().await
-}
-
-struct ParsedFrame {
-    began: Instant,
-    /// The client's number for the batch, which is repeated in the outcome.
-    number: u32,
-    frame_bytes: usize,
-    publish: Result<(Name, u16, Batch), Problem>,
-}
-
-impl ParsedFrame {
-    /// Parses a frame. Large frames are parsed on another thread, because this one also runs the core.
-    async fn parse(service: &Service, frame: Bytes) -> Self {
-        let (began, frame_bytes) = (Instant::now(), frame.len());
-        // The number comes first, so the outcome of an invalid frame can carry it too.
-        let number = frame.first_chunk().map_or(0, |number| u32::from_le_bytes(*number));
-        let limits = service.config.publish;
-        let parse = move || {
-            let publish = Publish::decode(frame).map_err(|error| Problem::invalid(error.to_string()))?;
-            Ok((publish.topic, publish.partition, PublishRequest::batch(publish.batch, limits)?))
-        };
-        Self { began, number, frame_bytes, publish: run_blocking(frame_bytes, parse).await }
-    }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use hcube_api::topics::{
-    OffsetRange, Partition, PurgeTopic, ReplicaInfo, RetentionPolicy, TopicDescription, TopicList,
-    TopicQuery, TopicSummary,
+    NewTopic, OffsetRange, Partition, PurgeTopic, ReplicaInfo, RetentionPolicy, TopicDescription,
+    TopicDetails, TopicList, TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, Problem, json};
 use hcube_broker::{Answer, Request};
@@ -114,7 +114,7 @@ async fn offsets(broker: &BrokerClient, topics: &[&Topic]) -> Vec<Vec<OffsetRang
 /// `PUT /v1/topics/{topic}`
 pub(super) async fn create(broker: &BrokerClient, name: &Name, body: &[u8]) -> Result<Response, Problem> {
     let ChangedTopic { topic, is_new, path } =
-        broker.create_topic(name, json::from_slice_or_default(body)?).await?;
+        broker.create_topic(name, json::from_slice_or_default::<NewTopic>(body)?).await?;
     let view = broker.view();
     let (status, body) = if is_new {
         (StatusCode::CREATED, new_topic(&view, &topic))
@@ -174,7 +174,7 @@ pub(super) async fn delete(broker: &BrokerClient, name: &Name) -> Result<Respons
 }
 
 /// The description of a new topic. It is empty, so no requests to its leaders are necessary.
-fn new_topic(view: &ClusterView, topic: &Topic) -> TopicDescription {
+fn new_topic(view: &ClusterView, topic: &Topic) -> TopicDetails {
     let partitions = (0..topic.partitions).map(|partition| Partition {
         start_offset: Some(0),
         high_watermark: Some(0),
@@ -187,7 +187,7 @@ fn new_topic(view: &ClusterView, topic: &Topic) -> TopicDescription {
 ///
 /// # Errors
 /// `unknown-topic` if the topic was deleted.
-async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDescription, Problem> {
+async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDetails, Problem> {
     let view = broker.view();
     let describe = |partition| {
         let (broker, request) = (broker.clone(), Request::Describe { topic: topic_ref(topic), partition });
@@ -207,11 +207,21 @@ async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDe
     Ok(topic_body(&view, topic, partitions))
 }
 
-fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> TopicDescription {
+fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> TopicDetails {
     let retention: RetentionPolicy = topic.retention.into();
     let read_replicas = view.meta.read_replicas_of(topic.id);
     let (name, owner) = (topic.name.clone(), topic.owner.clone());
-    TopicDescription { name, id: topic.id, owner, retention, read_replicas, partitions }
+    let mut details = TopicDetails::from(TopicDescription {
+        name,
+        id: topic.id,
+        owner,
+        retention,
+        read_replicas,
+        partitions,
+    });
+    let bytes = view.meta.typed_settings(topic.id).message_bytes_max;
+    details.max_message_bytes = bytes.and_then(|bytes| (bytes as u64).try_into().ok());
+    details
 }
 
 /// A partition according to this peer's metadata.

@@ -17,6 +17,7 @@ use kacrab_protocol::generated::{
 use super::coordinator::{create_log, member_of, shard_of};
 use super::gateway::Gateway;
 use super::names::{TopicKey, uuid};
+use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
 use super::{error, groups};
@@ -26,8 +27,6 @@ use crate::service::member_status::MemberStates;
 
 /// The kind of a coordinator's key: the name of a consumer group.
 const GROUP: i8 = 0;
-/// A client that does not ask for its rights gets this number.
-const NO_OPERATIONS: i32 = i32::MIN;
 
 /// The id of the only broker of a client that reaches all peers at one address.
 const GATEWAY_ID: i32 = 0;
@@ -121,7 +120,10 @@ pub(super) async fn describe(
         .with_cluster_id(brokers.view.meta.cluster.to_string().into())
         .with_controller_id(brokers.leader(ShardId::META))
         .with_brokers(all.collect())
-        .with_cluster_authorized_operations(NO_OPERATIONS)
+        .with_cluster_authorized_operations(operations::of_cluster(
+            &context,
+            request.include_cluster_authorized_operations,
+        ))
 }
 
 /// Finds the peer that coordinates a consumer group.
@@ -200,7 +202,7 @@ async fn coordinator(context: &KafkaContext, group: &KafkaString) -> Result<Brok
 /// `topics` is `None` for all of them.
 pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData) -> MetadataResponseData {
     let brokers = Brokers::new(&context);
-    let topics = match request.topics {
+    let mut topics: Vec<_> = match request.topics {
         Some(mut wanted) => {
             let mut seen = HashSet::new();
             wanted.retain(|topic| {
@@ -221,6 +223,11 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
             visible.map(|topic| describe_topic(&brokers, topic)).collect()
         }
     };
+    if request.include_topic_authorized_operations {
+        for topic in &mut topics {
+            topic.topic_authorized_operations = operations::of_topic(&context, topic.name.as_ref());
+        }
+    }
     let all = brokers.all().into_iter().map(|Broker { id, host, port, rack }| {
         MetadataResponseBroker::default().with_node_id(id).with_host(host).with_port(port).with_rack(rack)
     });
@@ -229,7 +236,10 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
         .with_cluster_id(Some(brokers.view.meta.cluster.to_string().into()))
         .with_controller_id(brokers.leader(ShardId::META))
         .with_topics(topics)
-        .with_cluster_authorized_operations(NO_OPERATIONS)
+        .with_cluster_authorized_operations(operations::of_cluster(
+            &context,
+            request.include_cluster_authorized_operations,
+        ))
 }
 
 async fn find_topic(

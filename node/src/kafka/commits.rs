@@ -24,7 +24,7 @@ use super::stored_group::{Commit, GroupEntry, StoredGroup};
 use crate::service::caller::SUBSCRIBE;
 
 /// Bytes of the text beside an offset. Kafka Streams keeps its time there.
-const METADATA_BYTES_MAX: usize = 4096;
+pub(super) const METADATA_BYTES_MAX: usize = 4096;
 /// Offsets of a group.
 const COMMITS_MAX: usize = 100_000;
 

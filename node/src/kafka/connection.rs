@@ -19,7 +19,7 @@ use super::coordinator::Coordinators;
 use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
-use super::produce::Upload;
+use super::produce::ProducerConnection;
 use super::request::{KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions};
 use crate::service::Service;
 use crate::service::admission::{ClientConnection, RequestResources, Session};
@@ -66,6 +66,7 @@ type Serving = BoxFuture<'static, io::Result<Reply>>;
 struct Shared<'c> {
     login: KafkaLogin<'c>,
     throttle: Throttle<'c>,
+    producer: ProducerConnection,
     /// Requests for a group hold this while they are served.
     turns: Arc<tokio::sync::Mutex<()>>,
 }
@@ -93,6 +94,7 @@ impl KafkaConnection {
         let shared = &Shared {
             login: KafkaLogin::new(&self.service, &self.client),
             throttle: Throttle::new(&self.client.limits.rates),
+            producer: ProducerConnection::new(),
             turns: Arc::default(),
         };
         // The next request. Responses are sent while it waits to be admitted.
@@ -105,7 +107,7 @@ impl KafkaConnection {
                 biased;
                 () = closed(&mut phases), if is_reading => {
                     is_reading = false;
-                    // It has had no effect yet, and may wait long for its quota.
+                    // It may wait long for its quota. Its client sends it again.
                     next = None;
                 }
                 Some(reply) = replies.next(), if !replies.is_empty() => {
@@ -145,10 +147,10 @@ impl KafkaConnection {
         sent?
     }
 
-    /// Admits a request, and returns the future that serves it. The first poll sends a publish to the core, so publishes keep
+    /// Admits a request, and returns the future that serves it. A publish is at the core before that, so publishes keep
     /// their order. Requests for a group wait for their turn.
     async fn begin(&self, frame: Bytes, mut memory: Reservation, shared: &Shared<'_>) -> io::Result<Serving> {
-        let Shared { login, throttle, turns } = shared;
+        let Shared { login, throttle, producer, turns } = shared;
         if login.takes_bare_message() {
             return Ok(Reply::ready(login.authenticate_bare(frame).await?, false));
         }
@@ -200,7 +202,7 @@ impl KafkaConnection {
                 }
                 let delay = throttle.count_publish(&context.broker, request.body.len());
                 request.throttle = request.throttle.max(delay);
-                let upload = Upload::read(&context.broker.caller, &mut request).await;
+                let upload = producer.upload(&context.broker, &mut request).await;
                 Some(upload.map_err(|error| self.unreadable(error))?)
             }
             _ => None,
@@ -214,7 +216,7 @@ impl KafkaConnection {
             // Other requests may follow while a consumer waits for the rebalance.
             let _turn = turn.filter(|_| request.key != ApiKey::JoinGroup);
             let served = match upload {
-                Some(upload) => request.produce(context, upload).await,
+                Some(upload) => request.produce(upload).await,
                 None => match request.serve(context, &mut resources.memory).await {
                     Ok(bytes) => Ok(Some(bytes)),
                     Err(error) => {

@@ -24,8 +24,8 @@ pub(super) const JOINING: i32 = 0;
 const RESTARTING: i32 = -2;
 
 /// A consumer that is silent for this long is removed. Kafka's default.
-const SESSION: Duration = Duration::from_secs(45);
-const INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const SESSION: Duration = Duration::from_secs(45);
+pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 /// The interval while partitions move. Some clients wait no longer than this for a response.
 const SHORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the first consumer waits for others, so that a group that starts moves no partitions.

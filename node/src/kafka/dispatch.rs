@@ -192,13 +192,13 @@ impl KafkaRequest {
         Ok(gateway::decode(self.key, self.version, response, read)?)
     }
 
-    /// Appends decoded batches. `None` if the client wants no response.
+    /// Waits for the outcome of the batches. `None` if the client wants no response.
     ///
     /// # Errors
     /// If a batch was refused and the client wants no response. Closing the connection is then the only way to tell it.
-    pub async fn produce(&mut self, context: KafkaContext, upload: Upload) -> io::Result<Option<Bytes>> {
+    pub async fn produce(&mut self, upload: Upload) -> io::Result<Option<Bytes>> {
         let wants_response = upload.wants_response;
-        let response = produce::produce(context, upload).await;
+        let response = upload.response().await;
         if wants_response {
             return self.respond(response).map(Some).map_err(io::Error::other);
         }

@@ -8,6 +8,12 @@ use crate::service::caller::RESERVED_TOPIC;
 
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
+const EXACT_CODE: &str = "kafka_code";
+
+/// A problem that only Kafka's protocol has.
+pub(super) fn exactly(code: ErrorCode, detail: impl Into<String>) -> Problem {
+    Problem::invalid(detail).with(EXACT_CODE, i16::from(code))
+}
 
 /// The error code for a change of a topic.
 pub(super) fn code(problem: &Problem) -> i16 {
@@ -37,12 +43,14 @@ pub(super) fn read_code(problem: &Problem) -> i16 {
 
 /// `temporary` is the code after which clients repeat this kind of request.
 pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
+    if let Some(code) = problem.extra.get(EXACT_CODE).and_then(|code| i16::try_from(code.as_i64()?).ok()) {
+        return code;
+    }
     let code = match problem.code {
         Code::UnknownTopic if problem.extra.contains_key("by_id") => ErrorCode::UnknownTopicId,
         Code::UnknownTopic | Code::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Code::TopicExists => ErrorCode::TopicAlreadyExists,
         Code::InvalidName => ErrorCode::InvalidTopicException,
-        Code::InvalidArgument if problem.extra.contains_key("acks") => ErrorCode::InvalidRequiredAcks,
         Code::InvalidArgument => ErrorCode::InvalidRequest,
         Code::InvalidBatch => ErrorCode::CorruptMessage,
         Code::MessageTooLarge | Code::BatchTooLarge => ErrorCode::MessageTooLarge,
@@ -51,9 +59,9 @@ pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
         Code::LimitReached => ErrorCode::PolicyViolation,
         Code::SequenceGap => ErrorCode::OutOfOrderSequenceNumber,
         Code::Fenced => ErrorCode::InvalidProducerEpoch,
-        // The batch is stored, but its offset is no longer known.
+        // The batch may differ from the stored one. Clients would take `DuplicateSequenceNumber` for a success.
         Code::UnknownProducer if problem.extra.contains_key("is_stored") => {
-            ErrorCode::DuplicateSequenceNumber
+            ErrorCode::OutOfOrderSequenceNumber
         }
         Code::UnknownProducer => ErrorCode::UnknownProducerId,
         Code::PublishUnknown | Code::Timeout => ErrorCode::RequestTimedOut,
@@ -107,7 +115,7 @@ pub(super) fn status(code: i16) -> u16 {
         | Kafka::StaleMemberEpoch
         | Kafka::UnreleasedInstanceId
         | Kafka::NonEmptyGroup => Code::Fenced,
-        Kafka::CorruptMessage => Code::InvalidBatch,
+        Kafka::CorruptMessage | Kafka::InvalidRecord => Code::InvalidBatch,
         Kafka::MessageTooLarge | Kafka::RecordListTooLarge => Code::MessageTooLarge,
         Kafka::OffsetOutOfRange => Code::OffsetOutOfRange,
         Kafka::KafkaStorageError => Code::DiskFull,

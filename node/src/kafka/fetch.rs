@@ -16,15 +16,15 @@ use tokio::time::{Instant, sleep};
 use super::error;
 use super::names::{TopicKey, existing_partition};
 use super::request::KafkaContext;
-use super::topic_settings::has_append_times;
 use crate::service::blocking::run_blocking;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::memory::Reservation;
-use crate::service::reader::partitions::CONCURRENCY;
+use crate::service::reader::partitions::read_concurrency;
+use crate::service::reader::time_search::has_leader_time;
 use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
 
 /// Bytes of a response at most, whatever the client asks for.
-const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+pub(super) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 
 /// How long a consumer waits for `fetch.min.bytes` at most, and how often its partitions are read meanwhile.
 const WAIT_MS_MAX: u32 = 60_000;
@@ -73,7 +73,8 @@ pub(super) async fn fetch(
     let meta = context.broker.handle.meta();
     let mut encoded = Vec::with_capacity(results.len());
     for (position, result) in positions.iter().zip(results) {
-        let stamps = position.topic.as_ref().is_ok_and(|topic| has_append_times(meta.annotations(topic.id)));
+        let stamps =
+            position.topic.as_ref().is_ok_and(|topic| meta.typed_settings(topic.id).has_append_times);
         encoded.push(encode(memory, position.wanted, result, stamps).await);
     }
     let mut encoded = encoded.into_iter();
@@ -95,12 +96,15 @@ async fn read_all(
 ) -> Vec<Fetched> {
     let mut left = bytes_max;
     let mut results = Vec::with_capacity(positions.len());
-    for positions in positions.chunks(CONCURRENCY) {
+    let meta = context.broker.handle.meta();
+    let topics = positions.iter().filter_map(|position| position.topic.as_ref().ok());
+    let concurrency = topics.map(|topic| read_concurrency(&meta.typed_settings(topic.id))).min().unwrap_or(1);
+    for positions in positions.chunks(concurrency) {
         let count = i32::try_from(positions.len()).unwrap_or(i32::MAX);
         let share = if left > 0 { (left / count).max(1) } else { 0 };
         let reads: Vec<_> =
             positions.iter().map(|position| read(context, position, share, wait_ms)).collect();
-        for mut result in stream::iter(reads).buffered(CONCURRENCY).collect::<Vec<_>>().await {
+        for mut result in stream::iter(reads).buffered(concurrency).collect::<Vec<_>>().await {
             if let Ok(chunk) = &mut result {
                 chunk.batches.retain(|stored| {
                     let is_first = left == bytes_max;
@@ -186,7 +190,7 @@ async fn encode(
     }
 }
 
-/// Encodes the records as Kafka's batches. `stamps` replaces the times of producers by those of the leader.
+/// Encodes the records as Kafka's batches. `stamps` is whether the topic has the times of the leader.
 async fn try_encode(
     memory: &mut Reservation,
     chunk: TopicChunk,
@@ -200,7 +204,7 @@ async fn try_encode(
         for frame in chunk.stored_frames()? {
             let begin = out.len();
             frame.batch.write_kafka(&mut out, frame.base_offset, frame.timestamp_ms)?;
-            if stamps {
+            if frame.batch.is_kafka() && has_leader_time(&frame, stamps) {
                 set_append_time(&mut out[begin..], frame.timestamp_ms);
             }
         }

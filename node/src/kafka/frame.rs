@@ -6,19 +6,22 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use hcube_api::Problem;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::service::admission::ClientConnection;
 use crate::service::memory::Reservation;
 
 /// Bytes of a request at most: as many batches as fit.
-const REQUEST_BYTES_MAX: usize = 32 << 20;
+pub(super) const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// An incomplete request reserves memory once more than this many of its bytes have arrived.
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
+/// It reserves all its memory once this part of it has arrived.
+const RESERVE_RATIO: usize = 16;
+const MEMORY_RETRY: Duration = Duration::from_millis(5);
 /// Room for the beginning of a request, so that a small one needs a single read.
 const READ_BYTES: usize = 4 << 10;
 /// A connection without requests is closed after this time. Clients close theirs after nine minutes.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 /// How long the client has to send a request after its first byte, and to read a response.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,6 +52,20 @@ pub(super) struct FrameBuffer {
 }
 
 impl FrameBuffer {
+    /// Waits for memory, because earlier requests free theirs soon, and Kafka's clients expect to be slowed down.
+    async fn reserve(&mut self, client: &ClientConnection, bytes: usize) -> io::Result<()> {
+        loop {
+            let memory = self.memory.get_or_insert_with(|| client.request_memory().waiting_for_client());
+            let Err(problem) = memory.grow(bytes) else { return Ok(()) };
+            if self.begun.get_or_insert_with(Instant::now).elapsed() > TRANSFER_TIMEOUT {
+                return Err(refused(problem));
+            }
+            // This time does not count against the client.
+            self.memory = self.memory.take().map(|memory| memory.received().waiting_for_client());
+            sleep(MEMORY_RETRY).await;
+        }
+    }
+
     /// Reads the next request without its length. `None` at the end of the connection. Can be cancelled and called again.
     pub async fn next(
         &mut self,
@@ -63,9 +80,12 @@ impl FrameBuffer {
                 }
                 let received = self.bytes.len().min(length + 4);
                 if received > UNRESERVED_BYTES_MAX {
-                    let memory =
-                        self.memory.get_or_insert_with(|| client.request_memory().waiting_for_client());
-                    memory.grow(received).map_err(refused)?;
+                    // Requests that each hold a part of their memory would wait for each other.
+                    self.reserve(
+                        client,
+                        if RESERVE_RATIO * received >= length { length + 4 } else { received },
+                    )
+                    .await?;
                 }
                 if self.bytes.len() >= length + 4 {
                     self.bytes.advance(4);

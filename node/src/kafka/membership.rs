@@ -22,13 +22,13 @@ pub(super) use stored::{StoredClassicMember, StoredGeneration};
 /// The kind of groups whose members share partitions. Those of Kafka Connect share other work.
 pub(super) const CONSUMERS: &str = "consumer";
 /// How long the first member waits for others, so that a group that starts needs one rebalance and not many.
-const FIRST_DELAY: Duration = Duration::from_millis(500);
-const MEMBERS_MAX: usize = 1_000;
+pub(super) const FIRST_DELAY: Duration = Duration::from_millis(500);
+pub(super) const MEMBERS_MAX: usize = 1_000;
 /// Bytes of a member's subscriptions, and of its assignment. A member must fit into a batch of the log.
 pub(super) const MEMBER_BYTES_MAX: usize = 256 << 10;
 /// Bounds of the time after which a silent member is removed.
-const SESSION_MIN: Duration = Duration::from_secs(1);
-const SESSION_MAX: Duration = Duration::from_secs(30 * 60);
+pub(super) const SESSION_MIN: Duration = Duration::from_secs(1);
+pub(super) const SESSION_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GroupPhase {

@@ -11,8 +11,8 @@ use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     DeleteRecordsPartitionResult, DeleteRecordsRequestData, DeleteRecordsResponseData,
-    DeleteRecordsTopicResult, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequestData,
-    ListOffsetsResponseData, ListOffsetsTopicResponse,
+    DeleteRecordsTopicResult, ErrorCode, ListOffsetsPartition, ListOffsetsPartitionResponse,
+    ListOffsetsRequestData, ListOffsetsResponseData, ListOffsetsTopicResponse,
 };
 
 use super::error;
@@ -20,10 +20,13 @@ use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
 use crate::service::broker::topic_ref;
 use crate::service::caller::{SUBSCRIBE, TopicAccess};
+use crate::service::reader::partitions::read_concurrency;
+use crate::service::reader::time_search::TimeTarget;
 use crate::service::reader::{ReadLimits, TopicReader};
 
 /// Partitions that are looked up at the same time.
 const CONCURRENCY: usize = 32;
+const OFFSETS_ONLY: ReadLimits = ReadLimits { records: 0, bytes: 1, wait_ms: 0 };
 
 /// Positions that have a negative number instead of a time.
 const LATEST: i64 = -1;
@@ -36,6 +39,11 @@ pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData)
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let name = &parse_name(&topic.name);
+        let meta = context.broker.handle.meta();
+        // A search by time reads records.
+        let searches = topic.partitions.iter().any(|wanted| !matches!(wanted.timestamp, LATEST | EARLIEST));
+        let known = name.as_ref().ok().and_then(|name| meta.topic(name)).filter(|_| searches);
+        let concurrency = known.map_or(CONCURRENCY, |topic| read_concurrency(&meta.typed_settings(topic.id)));
         let lookups = topic.partitions.into_iter().map(|partition| async move {
             let found = match name {
                 Ok(name) => find(context, name, &partition).await,
@@ -52,7 +60,7 @@ pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData)
             }
         });
         let lookups: Vec<_> = lookups.collect();
-        let partitions = futures_util::stream::iter(lookups).buffered(CONCURRENCY).collect().await;
+        let partitions = futures_util::stream::iter(lookups).buffered(concurrency).collect().await;
         topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
     ListOffsetsResponseData::default().with_topics(topics)
@@ -68,26 +76,20 @@ async fn find(
     let lookup = |topic| async move {
         let (broker, replica) = (context.broker.clone(), None);
         let reader = TopicReader { broker, topic, replica, leader: true, skips_deleted: true };
-        let from = match wanted.timestamp {
-            LATEST | GREATEST_TIMESTAMP => StartPosition::Latest,
-            EARLIEST | EARLIEST_LOCAL => StartPosition::Earliest,
-            time @ 0.. => StartPosition::Timestamp(time.cast_unsigned()),
+        let offset = async |from| {
+            let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
+            Ok((chunk.from.cast_signed(), -1))
+        };
+        let target = match wanted.timestamp {
+            LATEST => return offset(StartPosition::Latest).await,
+            EARLIEST | EARLIEST_LOCAL => return offset(StartPosition::Earliest).await,
+            GREATEST_TIMESTAMP => TimeTarget::Greatest,
+            from_ms @ 0.. => TimeTarget::From(from_ms),
             // Positions in tiered storage.
             _ => return Ok((-1, -1)),
         };
-        let one = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
-        let mut chunk = reader.read(partition, from, one).await?;
-        if wanted.timestamp == GREATEST_TIMESTAMP && chunk.high_watermark > chunk.log_start {
-            // The leader's times never decrease, so the last record has the greatest one.
-            let last = StartPosition::Offset(chunk.high_watermark - 1);
-            chunk = reader.read(partition, last, one).await?;
-        }
-        let timestamp = chunk.batches.first().map(|batch| batch.timestamp_ms.cast_signed());
-        Ok(match (wanted.timestamp, timestamp) {
-            (LATEST | EARLIEST | EARLIEST_LOCAL, _) => (chunk.from.cast_signed(), -1),
-            (_, Some(timestamp)) => (chunk.from.cast_signed(), timestamp),
-            (_, None) => (-1, -1),
-        })
+        let found = reader.find_time(partition, target).await?;
+        Ok(found.map_or((-1, -1), |found| (found.offset.cast_signed(), found.timestamp_ms)))
     };
     context.broker.with_topic(name, SUBSCRIBE, lookup).await
 }
@@ -123,6 +125,11 @@ async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: 
         if offset == LATEST { StartPosition::Latest } else { StartPosition::Offset(offset.cast_unsigned()) };
     let delete = |topic: Arc<Topic>| async move {
         let partition = existing_partition(&topic, index)?;
+        let settings = context.broker.handle.meta().typed_settings(topic.id);
+        if settings.compacts && !settings.deletes {
+            let detail = format!("topic {name} has cleanup.policy=compact; add delete to it first");
+            return Err(error::exactly(ErrorCode::PolicyViolation, detail));
+        }
         let broker = context.broker.clone();
         let reader = TopicReader {
             broker,
@@ -131,7 +138,7 @@ async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: 
             leader: true,
             skips_deleted: true,
         };
-        let chunk = reader.read(partition, from, ReadLimits { records: 1, bytes: 1, wait_ms: 0 }).await?;
+        let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
         let before = chunk.from;
         if before > chunk.log_start {
             let request = BrokerRequest::DeleteRecords { topic: topic_ref(&topic), partition, before };

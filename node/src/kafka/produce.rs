@@ -1,12 +1,18 @@
 //! Appends the batches of producers.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
 use bytes::Bytes;
-use futures_util::future::join_all;
-use hcube_api::messages::{PublishAck, PublishRequest};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
+use hcube_broker::first_batches::FirstBatches;
 use hcube_broker::{Answer, Request as BrokerRequest};
+use hcube_core::ids::ProducerId;
+use hcube_core::meta::{Topic, TypedSettings};
+use hcube_core::record::BatchProducer;
 use hcube_core::record::kafka::KafkaBatch;
-use hcube_core::record::{Batch, BatchError, BatchProducer, BatchSummary, HEADER_BYTES};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData, PartitionProduceResponse,
@@ -14,135 +20,162 @@ use kacrab_protocol::generated::{
 };
 
 use super::error;
-use super::names::{TopicKey, partition_number};
+use super::names::{TopicKey, existing_partition};
 use super::request::{KafkaContext, KafkaRequest};
-use super::topic_settings::{batch_bytes_max, has_append_times};
-use crate::service::append::append_batch;
-use crate::service::blocking::run_blocking;
-use crate::service::broker::topic_ref;
-use crate::service::caller::{Caller, PUBLISH};
+use super::validate::{parse_batch, validate};
+use crate::service::append::{Appended, OrderedAppender, publish_target};
+use crate::service::broker::{BrokerClient, topic_ref};
 
-/// Batches that are compressed may become this many times larger. It only matters for the choice of the thread.
-const COMPRESSION_RATIO: usize = 16;
+/// What a connection remembers about its publishes. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct ProducerConnection {
+    appender: OrderedAppender,
+    first_batches: Arc<Mutex<FirstBatches<(Name, i32)>>>,
+    opened: Instant,
+}
 
-/// The batches of a request.
-#[derive(Debug)]
+/// The batches of a request, which are on their way to their leaders.
 pub(super) struct Upload {
     pub wants_response: bool,
-    topics: Vec<TopicUpload>,
+    topics: Vec<(TopicKey, Vec<BoxFuture<'static, PartitionProduceResponse>>)>,
 }
 
-#[derive(Debug)]
-struct TopicUpload {
-    topic: TopicKey,
-    /// Partitions and their batches.
-    batches: Vec<(i32, Result<CheckedBatch, Problem>)>,
-}
+/// A topic with its settings.
+type Target = (Arc<Topic>, TypedSettings);
 
-/// A batch whose records can be decoded.
-type CheckedBatch = (Batch, BatchSummary);
+impl ProducerConnection {
+    pub fn new() -> Self {
+        Self { appender: OrderedAppender::new(), first_batches: Arc::default(), opened: Instant::now() }
+    }
 
-impl Upload {
-    /// Decodes a request. Large batches are checked on another thread.
-    pub async fn read(caller: &Caller, request: &mut KafkaRequest) -> kacrab_protocol::Result<Self> {
+    /// Decodes a request, and sends its batches to the core. The next request of the connection must wait until that is done.
+    pub async fn upload(
+        &self,
+        broker: &BrokerClient,
+        request: &mut KafkaRequest,
+    ) -> kacrab_protocol::Result<Upload> {
         let body = ProduceRequestData::read(&mut request.body, request.version)?;
-        let wants_response = body.acks != 0;
         let mut topics = Vec::with_capacity(body.topic_data.len());
         for data in body.topic_data {
-            let mut batches = Vec::with_capacity(data.partition_data.len());
-            for partition in data.partition_data {
-                let bytes = partition.records.unwrap_or_default();
-                let batch = match body.acks {
-                    -1..=1 => check(caller, bytes).await,
-                    acks => Err(Problem::invalid("acks must be 0, 1 or all").with("acks", acks)),
-                };
-                batches.push((partition.index, batch));
+            let key = TopicKey::new(data.name, data.topic_id);
+            let name = match body.acks {
+                -1..=1 => key.name(broker),
+                _ => Err(error::exactly(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or all")),
+            };
+            let mut responses = Vec::with_capacity(data.partition_data.len());
+            match name {
+                Ok(name) => {
+                    let indexes =
+                        data.partition_data.iter().filter_map(|data| u16::try_from(data.index).ok());
+                    let target = publish_target(broker, &name, indexes.max().unwrap_or_default()).await;
+                    for partition in data.partition_data {
+                        let bytes = partition.records.unwrap_or_default();
+                        responses
+                            .push(self.send(broker, (name.clone(), partition.index), &target, bytes).await);
+                    }
+                }
+                Err(problem) => {
+                    responses.extend(
+                        data.partition_data.iter().map(|data| ready(refuse(data.index, &problem)).boxed()),
+                    );
+                }
             }
-            topics.push(TopicUpload { topic: TopicKey::new(data.name, data.topic_id), batches });
+            topics.push((key, responses));
         }
-        Ok(Self { wants_response, topics })
+        Ok(Upload { wants_response: body.acks != 0, topics })
+    }
+
+    /// Sends the batch of a partition to the core, and returns a future for the response.
+    async fn send(
+        &self,
+        broker: &BrokerClient,
+        partition: (Name, i32),
+        target: &Result<Target, Problem>,
+        bytes: Bytes,
+    ) -> BoxFuture<'static, PartitionProduceResponse> {
+        let index = partition.1;
+        let (producer, sent) = match parse_batch(&broker.caller, bytes) {
+            Ok(parsed) => parsed,
+            Err(problem) => return ready(refuse(index, target.as_ref().err().unwrap_or(&problem))).boxed(),
+        };
+        let now_ms = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let has_sequence = producer.id != ProducerId::NONE;
+        let may_begin = has_sequence && self.first_batches().arrived(&partition, producer, now_ms);
+        let appended = match target {
+            Ok(target) => self.append(broker, target, index, (producer, sent), may_begin).await,
+            Err(problem) => Err(problem.clone()),
+        };
+        let connection = self.clone();
+        Box::pin(async move {
+            let response = match appended {
+                Ok(response) => response.await,
+                Err(problem) => refuse(index, &problem),
+            };
+            if may_begin && !ErrorCode::from(response.error_code).is_retriable() {
+                connection.first_batches().ended(&partition, producer);
+            }
+            response
+        })
+    }
+
+    async fn append(
+        &self,
+        broker: &BrokerClient,
+        (topic, settings): &Target,
+        index: i32,
+        (producer, sent): (BatchProducer, KafkaBatch),
+        may_begin: bool,
+    ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, Problem> {
+        let partition = existing_partition(topic, index)?;
+        let batch = validate(broker, &topic.name, settings, producer, sent).await?;
+        let appended = self.appender.append(broker, topic, partition, batch, may_begin)?;
+        let (broker, topic, has_append_times) =
+            (broker.clone(), Arc::clone(topic), settings.has_append_times);
+        Ok(async move {
+            match appended.await {
+                Ok(Appended { ack, .. }) => PartitionProduceResponse::default()
+                    .with_index(index)
+                    .with_base_offset(ack.offset.cast_signed())
+                    .with_log_append_time_ms(if has_append_times {
+                        ack.timestamp_ms.cast_signed()
+                    } else {
+                        -1
+                    }),
+                Err(problem) if error::code(&problem) != i16::from(ErrorCode::UnknownProducerId) => {
+                    refuse(index, &problem)
+                }
+                Err(_) if !may_begin => {
+                    let detail = "an earlier batch of this producer has failed; send both again";
+                    refuse(index, &Problem::new(Code::Overloaded, detail))
+                }
+                // The leader has an older version. The Java client only takes a new epoch if it knows where the log begins.
+                Err(problem) => {
+                    let log_start = Box::pin(log_start(&broker, &topic, partition)).await;
+                    refuse(index, &problem).with_log_start_offset(log_start.unwrap_or(-1))
+                }
+            }
+        })
+    }
+
+    fn first_batches(&self) -> MutexGuard<'_, FirstBatches<(Name, i32)>> {
+        self.first_batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn check(caller: &Caller, bytes: Bytes) -> Result<CheckedBatch, Problem> {
-    let sent = KafkaBatch::parse(bytes).map_err(BatchError::from)?;
-    let producer = match u64::try_from(sent.producer_id) {
-        Ok(number) => BatchProducer {
-            id: caller.producer_id(number),
-            epoch: sent.producer_epoch.cast_unsigned().into(),
-            sequence: sent.sequence.cast_unsigned().into(),
-        },
-        Err(_) => BatchProducer::default(),
-    };
-    let ratio = if sent.is_compressed() { COMPRESSION_RATIO } else { 1 };
-    run_blocking(ratio * sent.bytes_count(), move || Ok(Batch::from_kafka(producer, &sent)?)).await
-}
-
-/// Appends the batches of all partitions at the same time.
-pub(super) async fn produce(context: KafkaContext, upload: Upload) -> ProduceResponseData {
-    let context = &context;
-    let topics = upload.topics.into_iter().map(|TopicUpload { topic, batches }| async move {
-        let name = &topic.name(&context.broker);
-        let appends = batches.into_iter().map(|(index, batch)| async move {
-            match (name, batch) {
-                (Ok(name), Ok(batch)) => append(context, name, index, batch).await,
-                (Err(problem), _) => refuse(index, problem),
-                (_, Err(problem)) => refuse(index, &problem),
+impl Upload {
+    /// Waits for the outcome of all batches.
+    pub async fn response(self) -> ProduceResponseData {
+        let mut topics = Vec::with_capacity(self.topics.len());
+        for (key, outcomes) in self.topics {
+            let mut responses = Vec::with_capacity(outcomes.len());
+            for outcome in outcomes {
+                responses.push(outcome.await);
             }
-        });
-        let responses = join_all(appends).await;
-        TopicProduceResponse::default()
-            .with_name(topic.text)
-            .with_topic_id(topic.id)
-            .with_partition_responses(responses)
-    });
-    ProduceResponseData::default().with_responses(join_all(topics).await)
-}
-
-async fn append(
-    context: &KafkaContext,
-    name: &Name,
-    index: i32,
-    batch: CheckedBatch,
-) -> PartitionProduceResponse {
-    let meta = context.broker.handle.meta();
-    let settings = meta.topic(name).map(|topic| meta.annotations(topic.id));
-    match try_append(context, name, index, batch, settings.and_then(batch_bytes_max)).await {
-        Ok(ack) => PartitionProduceResponse::default()
-            .with_index(index)
-            .with_base_offset(ack.offset.cast_signed())
-            .with_log_append_time_ms(if settings.is_some_and(has_append_times) {
-                ack.timestamp_ms.cast_signed()
-            } else {
-                -1
-            }),
-        Err(problem) => {
-            let response = refuse(index, &problem);
-            if response.error_code != i16::from(ErrorCode::UnknownProducerId) {
-                return response;
-            }
-            // The Java client only continues with a new epoch if it knows where the log begins.
-            response.with_log_start_offset(log_start(context, name, index).await.unwrap_or(-1))
+            let topic = TopicProduceResponse::default().with_name(key.text).with_topic_id(key.id);
+            topics.push(topic.with_partition_responses(responses));
         }
+        ProduceResponseData::default().with_responses(topics)
     }
-}
-
-async fn try_append(
-    context: &KafkaContext,
-    name: &Name,
-    index: i32,
-    (batch, summary): CheckedBatch,
-    bytes_max: Option<usize>,
-) -> Result<PublishAck, Problem> {
-    let bytes = batch.bytes().len() - HEADER_BYTES;
-    if let Some(limit) = bytes_max.filter(|limit| bytes > *limit) {
-        context.broker.topic(name, PUBLISH).await?;
-        let detail = format!("the batch has {bytes} bytes, and topic {name} has max.message.bytes={limit}");
-        return Err(Problem::new(Code::BatchTooLarge, detail));
-    }
-    PublishRequest::check_batch(&batch, summary, context.service.config.publish)?;
-    let batch = batch.for_level(context.broker.handle.meta().feature_level)?;
-    Ok(append_batch(&context.broker, name, partition_number(index)?, &batch).await?.ack)
 }
 
 fn refuse(index: i32, problem: &Problem) -> PartitionProduceResponse {
@@ -154,11 +187,8 @@ fn refuse(index: i32, problem: &Problem) -> PartitionProduceResponse {
 }
 
 /// The first stored offset of a partition.
-async fn log_start(context: &KafkaContext, name: &Name, index: i32) -> Option<i64> {
-    let topic = context.broker.topic(name, PUBLISH).await.ok()?;
-    let partition = partition_number(index).ok()?;
-    let request = BrokerRequest::Describe { topic: topic_ref(&topic), partition };
-    match context.broker.request(request).await.ok()?.answer {
+async fn log_start(broker: &BrokerClient, topic: &Topic, partition: u16) -> Option<i64> {
+    match broker.request(BrokerRequest::Describe { topic: topic_ref(topic), partition }).await.ok()?.answer {
         Answer::Partition { log_start, .. } => Some(log_start.cast_signed()),
         _ => None,
     }

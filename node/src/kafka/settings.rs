@@ -2,7 +2,7 @@
 
 use hcube_api::Problem;
 use hcube_core::access::Verb;
-use hcube_core::limits;
+use hcube_core::meta::{StoredSettings, Topic};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     AlterConfigsRequestData, AlterConfigsResponseData, DescribeConfigsRequestData, DescribeConfigsResource,
@@ -11,10 +11,10 @@ use kacrab_protocol::generated::{
     incremental_alter_configs_response,
 };
 
-use super::error;
 use super::names::parse_name;
 use super::request::KafkaContext;
-use super::topic_settings::{DescribedSetting, TopicSettings, ValueKind};
+use super::topic_settings::{DescribedSetting, TopicSettings};
+use super::{broker_settings, error};
 use crate::service::caller::TopicAccess;
 
 /// The resource types of a request.
@@ -63,26 +63,13 @@ async fn settings_of(
     context: &KafkaContext,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Problem> {
-    let fixed = |name, kind, value: &dyn ToString| DescribedSetting {
-        name,
-        kind,
-        value: value.to_string(),
-        is_default: true,
-    };
     match resource.resource_type {
         TOPIC => {
             let name = parse_name(&resource.resource_name)?;
-            let (topic, annotations) = context.broker.annotated_topic(&name, TopicAccess::Describe).await?;
-            Ok(TopicSettings::new(topic.retention, annotations).describe().collect())
+            let (_, stored) = context.broker.topic_with_settings(&name, TopicAccess::Describe).await?;
+            Ok(TopicSettings::new(stored).describe().collect())
         }
-        BROKER => Ok(vec![
-            fixed("auto.create.topics.enable", ValueKind::Boolean, &true),
-            fixed("default.replication.factor", ValueKind::Int(1), &context.broker.handle.meta().replication),
-            fixed("delete.topic.enable", ValueKind::Boolean, &true),
-            fixed("log.retention.ms", ValueKind::Long(-1), &-1),
-            fixed("message.max.bytes", ValueKind::Int(0), &limits::BATCH_BYTES_MAX),
-            fixed("num.partitions", ValueKind::Int(1), &context.service.config.kafka_partitions),
-        ]),
+        BROKER => Ok(broker_settings::describe(context, resource.resource_name.as_str())),
         _ => Err(Problem::invalid("only topics and brokers have settings")),
     }
 }
@@ -156,25 +143,22 @@ async fn change(
     resource_type: i8,
     topic: &KafkaString,
     validate_only: bool,
-    edit: impl FnOnce(&mut TopicSettings) -> Result<(), Problem>,
+    edit: impl Fn(&mut TopicSettings) -> Result<(), Problem>,
 ) -> Result<(), Problem> {
     if resource_type != TOPIC {
         return Err(Problem::invalid("only the settings of topics can be changed"));
     }
     let name = parse_name(topic)?;
-    let edited = context.broker.annotated_topic(&name, TopicAccess::Use(Verb::Create)).await.and_then(
-        |(topic, annotations)| {
-            let mut settings = TopicSettings::new(topic.retention, annotations);
-            edit(&mut settings).map(|()| settings.stored())
-        },
-    );
-    let result = match edited {
-        Ok(_) if validate_only => return Ok(()),
-        Ok((retention, annotations)) => {
-            context.broker.annotate_topic(&name, retention, annotations).await.map(drop)
-        }
-        Err(problem) => Err(problem),
+    let edit = |_: &Topic, stored: StoredSettings| {
+        let mut settings = TopicSettings::new(stored);
+        edit(&mut settings).map(|()| settings.stored())
     };
+    if validate_only {
+        let (topic, stored) =
+            context.broker.topic_with_settings(&name, TopicAccess::Use(Verb::Create)).await?;
+        return edit(&topic, stored).map(drop);
+    }
+    let result = context.broker.update_topic(&name, 0, edit).await.map(drop);
     context.audit("AlterConfigs", topic, result.as_ref().copied());
     result
 }

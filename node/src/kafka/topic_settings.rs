@@ -1,20 +1,27 @@
 //! The settings of a topic under the names that they have in Kafka. Pure.
 //!
-//! `retention.ms` and `retention.bytes` are the topic's retention. All others are its annotations.
+//! `retention.ms` and `retention.bytes` are the topic's retention. All others are its annotations, and so are values of these two
+//! that a retention cannot express.
+
+use std::collections::BTreeSet;
 
 use hcube_api::Problem;
-use hcube_core::meta::Annotations;
+use hcube_core::limits::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MAX};
+use hcube_core::meta::settings::{
+    CLEANUP_POLICY, MESSAGE_BYTES, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
+};
+use hcube_core::meta::{Annotations, StoredSettings, TypedSettings};
 use hcube_core::topic::Retention;
 
-use ValueKind::{Boolean, Choice, Int, List, Long, Ratio};
+use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas};
 
-const CLEANUP_POLICY: &str = "cleanup.policy";
-const MESSAGE_BYTES: &str = "max.message.bytes";
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
-const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
-const VALUE_BYTES_MAX: usize = 64;
+/// Kafka's default for `max.message.bytes`.
+pub(super) const BATCH_BYTES_DEFAULT: usize = MESSAGE_BYTES_DEFAULT + 12;
+/// Room for a list of all replicas of the largest topic.
+const VALUE_BYTES_MAX: usize = 64 << 10;
 const NEVER: &str = "9223372036854775807";
 
 #[derive(Debug, Clone, Copy)]
@@ -25,16 +32,20 @@ pub(super) enum ValueKind {
     Long(i64),
     Ratio,
     Choice(&'static [&'static str]),
-    /// Some of these words, or any if there are none.
+    /// Some of these words.
     List(&'static [&'static str]),
+    /// A list of `PARTITION:BROKER`, or `*`.
+    Replicas,
 }
 
-/// Names, kinds and defaults. The first five have an effect. The others are only stored, because tools insist on them.
+/// Names, kinds and defaults. The first seven have an effect. The others are only stored, because tools insist on them.
 const KNOWN: [(&str, ValueKind, &str); 33] = [
     (CLEANUP_POLICY, List(&["compact", "delete"]), "delete"),
-    (MESSAGE_BYTES, Int(0), "4194304"),
+    (MESSAGE_BYTES, Int(0), "1048588"),
     (RETENTION_BYTES, Long(i64::MIN), "-1"),
     (RETENTION_MS, Long(-1), "-1"),
+    (TIMESTAMP_AFTER, Long(0), "3600000"),
+    (TIMESTAMP_BEFORE, Long(0), NEVER),
     (TIMESTAMP_TYPE, Choice(&["CreateTime", "LogAppendTime"]), "CreateTime"),
     ("compression.gzip.level", Int(-1), "-1"),
     ("compression.lz4.level", Int(1), "9"),
@@ -44,14 +55,12 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("file.delete.delay.ms", Long(0), "60000"),
     ("flush.messages", Long(1), "1"),
     ("flush.ms", Long(0), "0"),
-    ("follower.replication.throttled.replicas", List(&[]), ""),
+    ("follower.replication.throttled.replicas", Replicas, ""),
     ("index.interval.bytes", Int(0), "4096"),
-    ("leader.replication.throttled.replicas", List(&[]), ""),
+    ("leader.replication.throttled.replicas", Replicas, ""),
     ("local.retention.bytes", Long(-2), "-2"),
     ("local.retention.ms", Long(-2), "-2"),
     ("max.compaction.lag.ms", Long(1), NEVER),
-    ("message.timestamp.after.max.ms", Long(0), NEVER),
-    ("message.timestamp.before.max.ms", Long(0), NEVER),
     ("min.cleanable.dirty.ratio", Ratio, "0.5"),
     ("min.compaction.lag.ms", Long(0), "0"),
     ("min.insync.replicas", Int(1), "1"),
@@ -79,27 +88,48 @@ impl ValueKind {
             Int(_) => 3,
             Long(_) => 5,
             Ratio => 6,
-            List(_) => 7,
+            List(_) | Replicas => 7,
         }
     }
 
-    /// Returns what is expected instead of an invalid value.
-    fn check(self, value: &str) -> Result<(), String> {
-        let (is_valid, expected) = match self {
-            _ if value.len() > VALUE_BYTES_MAX => (false, format!("at most {VALUE_BYTES_MAX} bytes long")),
-            Boolean => (value.to_lowercase().parse::<bool>().is_ok(), "true or false".to_owned()),
-            Int(min) => (value.parse().is_ok_and(|it: i32| it >= min), format!("a number from {min}")),
-            Long(min) => (value.parse().is_ok_and(|it: i64| it >= min), format!("a number from {min}")),
-            Ratio => {
-                (value.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it)), "between 0 and 1".to_owned())
-            }
-            Choice(words) => (words.contains(&value), format!("one of {}", words.join(", "))),
-            List(words) => (
-                words.is_empty() || items(value).all(|item| words.contains(&item)),
-                format!("a list of {}", words.join(", ")),
-            ),
+    /// Returns a value as Kafka reports it, or what is expected instead of an invalid one.
+    fn parse(self, value: &str) -> Result<String, String> {
+        let number = |min: i64, max: i64| {
+            let number = value.parse().ok().filter(|number: &i64| (min..=max).contains(number));
+            number.map(|number| number.to_string()).ok_or_else(|| format!("a number from {min} to {max}"))
         };
-        if is_valid { Ok(()) } else { Err(expected) }
+        let list = |is_valid: &dyn Fn(&str) -> bool| {
+            let mut seen = BTreeSet::new();
+            let unique: Vec<&str> = items(value).filter(|item| seen.insert(*item)).collect();
+            unique.iter().all(|item| is_valid(item)).then(|| unique.join(","))
+        };
+        match self {
+            _ if value.len() > VALUE_BYTES_MAX => Err(format!("at most {VALUE_BYTES_MAX} bytes long")),
+            Boolean => value
+                .to_lowercase()
+                .parse()
+                .map(|it: bool| it.to_string())
+                .map_err(|_| "true or false".to_owned()),
+            Int(min) => number(min.into(), i32::MAX.into()),
+            Long(min) => number(min, i64::MAX),
+            Ratio => {
+                let ratio = value.parse().ok().filter(|it: &f64| (0.0..=1.0).contains(it));
+                ratio.map(|it| format!("{it:?}")).ok_or_else(|| "between 0 and 1".to_owned())
+            }
+            Choice(words) if words.contains(&value) => Ok(value.to_owned()),
+            Choice(words) => Err(format!("one of {}", words.join(", "))),
+            List(words) => {
+                list(&|item| words.contains(&item)).ok_or_else(|| format!("a list of {}", words.join(", ")))
+            }
+            Replicas => {
+                let is_number = |text: &str| text.parse::<u32>().is_ok();
+                let is_pair = |item: &str| {
+                    item.split_once(':').is_some_and(|(one, other)| is_number(one) && is_number(other))
+                };
+                list(&|item| value == "*" || is_pair(item))
+                    .ok_or_else(|| "* or a list of PARTITION:BROKER".to_owned())
+            }
+        }
     }
 }
 
@@ -139,7 +169,7 @@ impl DescribedSetting {
 pub(super) struct TopicSettings(Annotations);
 
 impl TopicSettings {
-    pub fn new(retention: Retention, annotations: Annotations) -> Self {
+    pub fn new(StoredSettings { retention, annotations }: StoredSettings) -> Self {
         let mut settings = Self(annotations);
         // `hcube topic alter` has given a limit to a compacted topic.
         if retention != Retention::default() && !settings.deletes() {
@@ -147,23 +177,35 @@ impl TopicSettings {
             settings.0.insert(CLEANUP_POLICY.to_owned(), "compact,delete".to_owned());
         }
         for (name, limit) in [(RETENTION_MS, retention.age_ms), (RETENTION_BYTES, retention.bytes)] {
-            settings.0.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
+            // An annotation counts only while it agrees with the retention, which other protocols can change.
+            if settings.deletes() && settings.limit(name) != limit {
+                settings.0.remove(name);
+                settings.0.extend(limit.map(|limit| (name.to_owned(), limit.to_string())));
+            }
         }
         settings
     }
 
     /// What the metadata stores. As in Kafka, limits only apply if `cleanup.policy` includes `delete`.
-    pub fn stored(mut self) -> (Retention, Annotations) {
+    pub fn stored(mut self) -> StoredSettings {
         if !self.deletes() {
-            return (Retention::default(), self.0);
+            return StoredSettings { retention: Retention::default(), annotations: self.0 };
         }
-        // Negative numbers stand for no limit. 0 would delete everything.
-        let mut limit = |name| Some(self.0.remove(name)?.parse::<u64>().ok()?.max(1));
-        (Retention { age_ms: limit(RETENTION_MS), bytes: limit(RETENTION_BYTES) }, self.0)
+        let retention = Retention { age_ms: self.limit(RETENTION_MS), bytes: self.limit(RETENTION_BYTES) };
+        let is_exact = |value: &str| value.parse().is_ok_and(|limit: u64| limit > 0);
+        self.0.retain(|name, value| {
+            !([RETENTION_MS, RETENTION_BYTES].contains(&name.as_str()) && is_exact(value))
+        });
+        StoredSettings { retention, annotations: self.0 }
+    }
+
+    /// Negative numbers stand for no limit. A retention is at least 1.
+    fn limit(&self, name: &str) -> Option<u64> {
+        Some(self.0.get(name)?.parse::<u64>().ok()?.max(1))
     }
 
     fn deletes(&self) -> bool {
-        self.0.get(CLEANUP_POLICY).is_none_or(|policy| items(policy).any(|item| item == "delete"))
+        TypedSettings::of(&self.0).deletes
     }
 
     /// Changes a setting. `None` restores its default.
@@ -179,9 +221,16 @@ impl TopicSettings {
             self.0.remove(name);
             return Ok(());
         };
-        kind.check(value)
-            .map_err(|expected| invalid(name, format!("{name} must be {expected}, not \"{value:.80}\"")))?;
-        self.0.insert(name.to_owned(), value.to_owned());
+        let refuse = |expected| invalid(name, format!("{name} must be {expected}, not \"{value:.80}\""));
+        let parsed = kind.parse(value).map_err(refuse)?;
+        let is_new = self.0.get(name) != Some(&parsed);
+        if name == MESSAGE_BYTES
+            && is_new
+            && parsed.parse().is_ok_and(|bytes: usize| bytes > MESSAGE_BYTES_MAX)
+        {
+            return Err(refuse(format!("at most {MESSAGE_BYTES_MAX}")));
+        }
+        self.0.insert(name.to_owned(), parsed);
         Ok(())
     }
 
@@ -190,13 +239,13 @@ impl TopicSettings {
     /// # Errors
     /// Those of [`Self::set`], also if the setting is no list.
     pub fn edit_list(&mut self, name: &str, added: &str, removed: &str) -> Result<(), Problem> {
-        let (List(_), default) = known(name)? else {
+        let (List(_) | Replicas, default) = known(name)? else {
             return Err(invalid(name, format!("{name} has a single value; set or delete it")));
         };
         let current = self.0.get(name).map_or(default, String::as_str);
-        let kept = items(current).filter(|item| items(removed).all(|other| other != *item));
-        let new = items(added).filter(|item| items(current).all(|other| other != *item));
-        self.set(name, Some(&kept.chain(new).collect::<Vec<_>>().join(",")))
+        let removed: BTreeSet<&str> = items(removed).collect();
+        let kept = items(current).chain(items(added)).filter(|item| !removed.contains(item));
+        self.set(name, Some(&kept.collect::<Vec<_>>().join(",")))
     }
 
     pub fn describe(&self) -> impl Iterator<Item = DescribedSetting> {
@@ -208,16 +257,6 @@ impl TopicSettings {
     }
 }
 
-/// The topic's own limit for the batches of Kafka producers.
-pub(super) fn batch_bytes_max(annotations: &Annotations) -> Option<usize> {
-    annotations.get(MESSAGE_BYTES)?.parse().ok()
-}
-
-/// Whether consumers see the time of the leader instead of that of the producer.
-pub(super) fn has_append_times(annotations: &Annotations) -> bool {
-    annotations.get(TIMESTAMP_TYPE).is_some_and(|kind| kind == "LogAppendTime")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,9 +264,13 @@ mod tests {
     #[test]
     fn defaults_are_valid() {
         for (name, kind, default) in KNOWN {
-            assert_eq!(kind.check(default), Ok(()), "{name}");
+            assert_eq!(kind.parse(default).as_deref(), Ok(default), "{name}");
         }
-        assert_eq!(known(MESSAGE_BYTES).unwrap().1, hcube_core::limits::BATCH_BYTES_MAX.to_string());
+        assert_eq!(known(MESSAGE_BYTES).unwrap().1, BATCH_BYTES_DEFAULT.to_string());
+        assert_eq!(
+            known(TIMESTAMP_AFTER).unwrap().1,
+            hcube_core::meta::settings::TIMESTAMP_AFTER_DEFAULT_MS.to_string()
+        );
     }
 
     #[test]
@@ -235,17 +278,55 @@ mod tests {
         let mut settings = TopicSettings::default();
         settings.set(RETENTION_MS, Some("1000")).unwrap();
         settings.set(CLEANUP_POLICY, Some("compact")).unwrap();
-        let (retention, annotations) = settings.stored();
-        assert_eq!(retention, Retention::default());
+        let stored = settings.stored();
+        assert_eq!(stored.retention, Retention::default());
 
         let by_size = Retention { age_ms: None, bytes: Some(7) };
-        assert_eq!(TopicSettings::new(by_size, annotations.clone()).stored().0, by_size, "set over HTTP");
+        let over_http = StoredSettings { retention: by_size, ..stored.clone() };
+        assert_eq!(TopicSettings::new(over_http).stored().retention, by_size);
 
-        let mut settings = TopicSettings::new(retention, annotations);
+        let mut settings = TopicSettings::new(stored);
         settings.edit_list(CLEANUP_POLICY, "delete, compact", "").unwrap();
-        let (retention, annotations) = settings.stored();
-        assert_eq!(retention.age_ms, Some(1000));
-        assert_eq!(annotations, [(CLEANUP_POLICY.into(), "compact,delete".into())].into());
+        let stored = settings.stored();
+        assert_eq!(stored.retention.age_ms, Some(1000));
+        assert_eq!(stored.annotations, [(CLEANUP_POLICY.into(), "compact,delete".into())].into());
+    }
+
+    fn own_value(stored: StoredSettings, name: &str) -> Option<String> {
+        TopicSettings::new(stored).describe().find(|it| it.name == name && !it.is_default).map(|it| it.value)
+    }
+
+    #[test]
+    fn settings_come_back_as_kafka_reports_them() {
+        let replicas: Vec<String> =
+            (0..3072).map(|number| format!("{}:{}", number / 3, number % 3)).collect();
+        let replicas = replicas.join(",");
+        for (name, given, reported) in [
+            (RETENTION_MS, "-1", "-1"),
+            (RETENTION_MS, "0", "0"),
+            (RETENTION_MS, " +05", "5"),
+            (RETENTION_BYTES, "-5", "-5"),
+            (RETENTION_BYTES, "0", "0"),
+            (CLEANUP_POLICY, "delete, compact,delete", "delete,compact"),
+            ("preallocate", "TRUE", "true"),
+            ("min.cleanable.dirty.ratio", "1", "1.0"),
+            ("leader.replication.throttled.replicas", &replicas, &replicas),
+        ] {
+            let mut settings = TopicSettings::default();
+            settings.set(name, Some(given)).unwrap();
+            assert_eq!(own_value(settings.stored(), name).as_deref(), Some(reported), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_retention_of_another_protocol_replaces_the_annotation() {
+        for (given, age_ms, reported) in
+            [("-1", Some(7), Some("7")), ("0", Some(7), Some("7")), ("0", None, None)]
+        {
+            let annotations = [(RETENTION_MS.to_owned(), given.to_owned())].into();
+            let stored = StoredSettings { retention: Retention { age_ms, bytes: None }, annotations };
+            assert_eq!(own_value(stored, RETENTION_MS).as_deref(), reported);
+        }
     }
 
     #[test]
@@ -255,9 +336,9 @@ mod tests {
             (RETENTION_MS, "7d"),
             (RETENTION_MS, "-2"),
             (CLEANUP_POLICY, "compact,keep"),
-            (MESSAGE_BYTES, "3000000000"),
+            (MESSAGE_BYTES, "10485761"),
             ("min.cleanable.dirty.ratio", "NaN"),
-            ("leader.replication.throttled.replicas", &"0:1,".repeat(100)),
+            ("leader.replication.throttled.replicas", "0:1,x"),
         ] {
             let problem = TopicSettings::default().set(name, Some(value)).unwrap_err();
             assert_eq!(problem.extra["setting"], name);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
 use hcube_core::access::Verb;
-use hcube_core::meta::Topic;
+use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequestData,
@@ -94,9 +94,9 @@ async fn create_topic(
         .with_replication_factor(meta.replication.into())
         .with_configs(Some(configs.collect()));
     if !validate_only {
-        let (retention, annotations) = settings.stored();
+        let StoredSettings { retention, annotations } = settings.stored();
         let settings = CreateTopic { partitions, retention: retention.into(), owner: String::new() };
-        let created = context.broker.create_annotated_topic(&name, settings, annotations).await?;
+        let created = context.broker.create_annotated_topic(&name, settings.into(), annotations).await?;
         if !created.is_new {
             return Err(exists());
         }
@@ -169,7 +169,7 @@ async fn add_partitions(
     }
     let patch = PatchTopic { partitions: Some(partitions(context, count)?), ..PatchTopic::default() };
     if !validate_only {
-        context.broker.alter_topic(&name, &patch).await?;
+        context.broker.alter_topic(&name, &patch.into()).await?;
     }
     Ok(())
 }

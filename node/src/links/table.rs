@@ -248,6 +248,7 @@ mod tests {
             ttl: 1,
             timeout_ms: 1,
             request,
+            order: None,
         })
     }
 

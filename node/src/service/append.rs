@@ -2,24 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
 use futures_util::StreamExt as _;
 use hcube_api::messages::{
     BatchAck, FailedPart, ParsedMessage, PublishAck, PublishRequest, unknown_partition,
 };
 use hcube_api::{Code, Problem};
-use hcube_broker::{Answer, Request};
+use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
+use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
-use hcube_core::limits::BATCH_BYTES_MAX;
-use hcube_core::meta::Topic;
+use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
+use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::{Batch, BatchProducer, HEADER_BYTES, Record};
 use hcube_core::topic::Name;
 
 use super::blocking::run_blocking;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::PUBLISH;
-use super::error::{RequestKind, unexpected_answer};
+use super::error::{RequestKind, needs_level, unexpected_answer};
 
 /// Partitions that one request appends to concurrently.
 const CONCURRENCY: usize = 64;
@@ -51,6 +52,57 @@ pub(crate) struct AppendedBatches {
     pub first: Option<Appended>,
 }
 
+/// Appends the batches of a connection that has several of them in flight. Those of a partition keep their order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OrderedAppender(ConnectionId);
+
+impl OrderedAppender {
+    pub fn new() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(ConnectionId(NEXT.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// Gives a batch its place in the order, and returns a future for its outcome. Unlike [`append_batch`], it is not repeated
+    /// if its topic was created again, because later batches could overtake it then.
+    ///
+    /// # Errors
+    /// `unknown-partition`, `forbidden`; those of the leader.
+    pub fn append(
+        self,
+        broker: &BrokerClient,
+        topic: &Topic,
+        partition: u16,
+        batch: Batch,
+        may_begin_anywhere: bool,
+    ) -> Result<impl Future<Output = Result<Appended, Problem>> + use<>, Problem> {
+        check_partition(topic, partition)?;
+        let connection = PublishConnection { id: self.0, may_begin_anywhere };
+        send(broker, topic, PartitionBatch { partition, batch }, Some(connection))
+    }
+}
+
+/// Finds a topic to publish to, with its settings. If it lacks the partition, it is looked up again at the metadata leader.
+///
+/// # Errors
+/// Those of [`BrokerClient::topic`].
+pub(crate) async fn publish_target(
+    broker: &BrokerClient,
+    name: &Name,
+    last_partition: u16,
+) -> Result<(Arc<Topic>, TypedSettings), Problem> {
+    let mut topic = broker.topic(name, PUBLISH).await?;
+    if last_partition >= topic.partitions {
+        topic = broker.fetch_topic(name, PUBLISH).await.unwrap_or(topic);
+    }
+    let mut meta = broker.handle.meta();
+    if meta.topics_version() < topic.version {
+        broker.wait_applied(|meta| meta.topics_version() >= topic.version).await;
+        meta = broker.handle.meta();
+    }
+    let settings = meta.typed_settings(topic.id);
+    Ok((topic, settings))
+}
+
 /// Appends a batch that the client has encoded.
 ///
 /// # Errors
@@ -63,8 +115,7 @@ pub(crate) async fn append_batch(
 ) -> Result<Appended, Problem> {
     let append = |topic: Arc<Topic>| async move {
         check_partition(&topic, partition)?;
-        let kind = request_kind(batch.producer().id);
-        commit(broker, &topic, &PartitionBatch { partition, batch: batch.clone() }, kind).await
+        commit(broker, &topic, &PartitionBatch { partition, batch: batch.clone() }).await
     };
     broker.with_topic(topic, PUBLISH, append).await
 }
@@ -86,7 +137,7 @@ pub(crate) async fn append_message(
         let Some([part]) = parts.first().map(|batches| &batches[..]) else {
             return Err(Problem::new(Code::Internal, "one message has several batches"));
         };
-        commit(broker, &topic, part, request_kind(request.producer.id)).await
+        commit(broker, &topic, part).await
     };
     broker.with_topic(topic, PUBLISH, append).await
 }
@@ -107,7 +158,7 @@ pub(crate) async fn append_messages(
         let parts = build_batches(&topic, request, messages, default).await?;
         let uses_default = messages.iter().any(|one| one.partition.is_none() && one.record.key.is_none());
         let default = uses_default.then_some(default);
-        append_all(broker, &topic, &parts, request_kind(request.producer.id), default).await
+        append_all(broker, &topic, &parts, default).await
     };
     broker.with_topic(topic, PUBLISH, append).await
 }
@@ -120,6 +171,7 @@ fn request_kind(producer: ProducerId) -> RequestKind {
     if producer == ProducerId::NONE { RequestKind::Publish } else { RequestKind::IdempotentPublish }
 }
 
+#[derive(Clone)]
 struct PartitionBatch {
     partition: u16,
     batch: Batch,
@@ -169,22 +221,49 @@ pub(crate) fn split(mut producer: BatchProducer, mut records: &[Record]) -> Resu
 }
 
 /// Sends a batch to its leader, and waits until it is committed.
-async fn commit(
+async fn commit(broker: &BrokerClient, topic: &Topic, part: &PartitionBatch) -> Result<Appended, Problem> {
+    send(broker, topic, part.clone(), None)?.await
+}
+
+/// Sends a batch to its leader. The future ends when it is committed.
+fn send(
     broker: &BrokerClient,
     topic: &Topic,
-    part: &PartitionBatch,
-    kind: RequestKind,
-) -> Result<Appended, Problem> {
-    broker.caller.check_producer(part.batch.producer().id)?;
-    let (partition, batch) = (part.partition, part.batch.clone());
+    PartitionBatch { partition, batch }: PartitionBatch,
+    connection: Option<PublishConnection>,
+) -> Result<impl Future<Output = Result<Appended, Problem>> + use<>, Problem> {
+    let (producer, meta) = (batch.producer().id, broker.handle.meta());
+    broker.caller.check_producer(producer)?;
+    if meta.feature_level < feature::LARGE_BATCHES {
+        check_for_old_peers(&batch)?;
+    }
     let request = Request::Publish { topic: topic_ref(topic), partition, batch };
-    let BrokerReply { answer, path } = broker.request_with(request, kind, broker.timeout_ms).await?;
-    let Answer::Published { base_offset, records, timestamp_ms, duplicate, replicas } = answer else {
-        return Err(unexpected_answer(&answer));
-    };
-    let ack = PublishAck { partition, offset: base_offset, count: records, timestamp_ms, duplicate };
-    let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
-    Ok(Appended { ack, replicas, partitions: topic.partitions, path })
+    let shard = request.shard(&meta);
+    let reply = broker.handle.send(request, broker.timeout_ms, connection);
+    let (broker, partitions) = (broker.clone(), topic.partitions);
+    Ok(async move {
+        let BrokerReply { answer, path } = broker.translate(reply.await, request_kind(producer), shard)?;
+        let Answer::Published { base_offset, records, timestamp_ms, duplicate, replicas } = answer else {
+            return Err(unexpected_answer(&answer));
+        };
+        let ack = PublishAck { partition, offset: base_offset, count: records, timestamp_ms, duplicate };
+        let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
+        Ok(Appended { ack, replicas, partitions, path })
+    })
+}
+
+/// Refuses a batch that peers of older versions cannot read. The headers of Kafka's batches are checked with their records.
+fn check_for_old_peers(batch: &Batch) -> Result<(), Problem> {
+    if batch.is_large() {
+        let detail = needs_level("a batch above 4 MiB or 65,536 messages", feature::LARGE_BATCHES).detail;
+        return Err(Problem::new(Code::BatchTooLarge, detail));
+    }
+    let has_many = |record: Record| record.headers.len() > OLD_HEADERS_MAX;
+    if !batch.is_kafka() && batch.check_records()?.has_headers && batch.each_record().flatten().any(has_many)
+    {
+        return Err(needs_level("a message with more than 64 headers", feature::LARGE_BATCHES));
+    }
+    Ok(())
 }
 
 /// Appends the batches of a partition in order. Stops at the first problem, because later messages must not come before earlier
@@ -193,11 +272,10 @@ async fn append_partition(
     broker: &BrokerClient,
     topic: &Topic,
     batches: &[PartitionBatch],
-    kind: RequestKind,
 ) -> (Vec<Appended>, Option<Problem>) {
     let mut appended = Vec::new();
     for batch in batches {
-        match commit(broker, topic, batch, kind).await {
+        match commit(broker, topic, batch).await {
             Ok(one) => appended.push(one),
             Err(problem) => return (appended, Some(problem)),
         }
@@ -210,11 +288,9 @@ async fn append_all(
     broker: &BrokerClient,
     topic: &Topic,
     parts: &[Vec<PartitionBatch>],
-    kind: RequestKind,
     default_partition: Option<u16>,
 ) -> Result<AppendedBatches, Problem> {
-    let appends: Vec<_> =
-        parts.iter().map(|batches| append_partition(broker, topic, batches, kind)).collect();
+    let appends: Vec<_> = parts.iter().map(|batches| append_partition(broker, topic, batches)).collect();
     let results: Vec<_> = futures_util::stream::iter(appends).buffered(CONCURRENCY).collect().await;
     let mut body = BatchAck { default_partition, ..BatchAck::default() };
     let mut first = None;

@@ -13,6 +13,9 @@ const BLOCKING_BYTES: usize = 256 << 10;
 static RUNNING: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(2, usize::from)));
 
+/// Computations that need tens of megabytes, whatever the size of their input.
+static EXPANDING: Semaphore = Semaphore::const_new(1);
+
 /// Runs a computation on a blocking thread if its input is large, so that it does not delay other requests.
 pub(crate) async fn run_blocking<T, F>(bytes: usize, run: F) -> Result<T, Problem>
 where
@@ -22,9 +25,26 @@ where
     if bytes < BLOCKING_BYTES {
         return run();
     }
+    run_with(&RUNNING, run).await
+}
+
+/// Runs a computation that decompresses a large batch. Only one of them runs at a time.
+pub(crate) async fn run_expanding<T, F>(run: F) -> Result<T, Problem>
+where
+    T: Send + 'static,
+    F: FnOnce() -> Result<T, Problem> + Send + 'static,
+{
+    run_with(&EXPANDING, run).await
+}
+
+async fn run_with<T, F>(permits: &'static Semaphore, run: F) -> Result<T, Problem>
+where
+    T: Send + 'static,
+    F: FnOnce() -> Result<T, Problem> + Send + 'static,
+{
     // A task, because a request whose client reads nothing is not continued, and would keep its permit.
-    let task = tokio::spawn(async {
-        let permit = RUNNING.acquire().await;
+    let task = tokio::spawn(async move {
+        let permit = permits.acquire().await;
         let run = move || {
             let _permit = permit;
             run()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{SlotStatus, TopicRef};
-use hcube_broker::{Answer, Request};
+use hcube_broker::{Answer, Reply, Request};
 use hcube_core::access::Quota;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::rebalancer::lacks_majority;
@@ -64,7 +64,14 @@ impl BrokerClient {
         timeout_ms: u32,
     ) -> Result<BrokerReply, Problem> {
         let shard = request.shard(&self.handle.meta());
-        let reply = self.handle.request(request, timeout_ms).await;
+        self.translate(self.handle.request(request, timeout_ms).await, kind, shard)
+    }
+
+    /// Translates the reply of a shard.
+    ///
+    /// # Errors
+    /// The broker's error as a problem.
+    pub fn translate(&self, reply: Reply, kind: RequestKind, shard: ShardId) -> Result<BrokerReply, Problem> {
         match reply.result {
             Ok(answer) => Ok(BrokerReply { answer, path: reply.path }),
             Err(error) => Err(self.explain(error::from_broker(&error, kind), shard)),

@@ -17,6 +17,9 @@ const PRODUCERS_RETRY_MS: u64 = 10_000;
 /// Milliseconds after which retention may have freed space on a full disk.
 const DISK_RETRY_MS: u64 = 5_000;
 
+/// The member of a problem that marks a change of settings which another one has overtaken.
+pub(crate) const CONFLICT: &str = "conflict";
+
 /// The kind of a request, as far as the problem for an unknown outcome depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestKind {
@@ -56,13 +59,14 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
         Error::Fenced { epoch } => as_is(Code::Fenced).with("epoch", *epoch),
         Error::UnknownProducer => as_is(Code::UnknownProducer),
         Error::TooManyProducers => as_is(Code::TooManyProducers).retry_after_ms(PRODUCERS_RETRY_MS),
-        Error::NoLeader | Error::NotLeader(_) => {
+        Error::NoLeader | Error::NotLeader(_) | Error::OutOfOrder { .. } => {
             Problem::new(Code::NoLeader, Error::NoLeader.to_string()).retry_after_ms(ELECTION_RETRY_MS)
         }
         Error::Removed => left_cluster(),
         Error::OutcomeUnknown => unknown_outcome(kind),
         Error::ReplicaNotFound => as_is(Code::ReplicaNotHere),
         Error::Overloaded => as_is(Code::Overloaded).retry_after_ms(ELECTION_RETRY_MS),
+        Error::Conflict => as_is(Code::Overloaded).with(CONFLICT, true).retry_after_ms(ELECTION_RETRY_MS),
         Error::DiskFull => as_is(Code::DiskFull).retry_after_ms(DISK_RETRY_MS),
         Error::Change(refusal) => change::problem(refusal),
         Error::Read(_) => {
@@ -96,6 +100,11 @@ fn unknown_outcome(kind: RequestKind) -> Problem {
 /// The problem of a peer that does not accept requests yet, or no longer.
 pub(crate) fn not_ready(detail: &str) -> Problem {
     Problem::new(Code::NotReady, detail).retry_after_ms(RETRY_AFTER_MS)
+}
+
+/// The problem of something that not all peers support yet.
+pub(crate) fn needs_level(what: &str, level: u32) -> Problem {
+    Problem::invalid(format!("{what} needs feature level {level}; finish the upgrade first"))
 }
 
 /// The problem of a peer that reaches no leader, while others may.

@@ -151,6 +151,14 @@ impl Reservation {
         Ok(())
     }
 
+    /// Like [`Self::grow`], for messages that have to reach their client. If they need more than the budget, they get most of it.
+    ///
+    /// # Errors
+    /// Those of [`Self::grow`].
+    pub fn grow_for_messages(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.grow(bytes.min(self.budget.bytes_max / 8 * 7))
+    }
+
     /// Grows the reservation by this size.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! Reads the partitions of a topic and decodes their batches.
 
 pub(crate) mod partitions;
+pub(crate) mod time_search;
 
 use std::sync::Arc;
 
@@ -12,8 +13,9 @@ use hcube_broker::request::{Pull, StartPosition, StoredBatch};
 use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
-use hcube_core::record::{Batch, plain_bytes};
+use hcube_core::record::{Batch, is_large, plain_bytes};
 
+use super::blocking::run_expanding;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::error::{RequestKind, unexpected_answer};
 
@@ -54,7 +56,8 @@ pub(crate) struct TopicChunk {
 }
 
 impl TopicReader {
-    /// Reads from one partition. The limit of bytes counts for the messages as clients receive them.
+    /// Reads from one partition. The limit of bytes counts for the messages as clients receive them. Of a large batch,
+    /// only a part is returned.
     ///
     /// # Errors
     /// The broker's error as a problem.
@@ -66,6 +69,10 @@ impl TopicReader {
     ) -> Result<TopicChunk, Problem> {
         let mut chunk = self.read_stored(partition, from, limits).await?;
         chunk.shorten(limits.bytes as usize);
+        if let Some(stored) = chunk.batches.first_mut().filter(|stored| is_large(&stored.batch)) {
+            let (large, from) = (stored.clone(), chunk.from.max(stored.base_offset));
+            *stored = run_expanding(move || part_from(large, from).map_err(|error| damaged(&error))).await?;
+        }
         Ok(chunk)
     }
 
@@ -129,12 +136,12 @@ impl TopicChunk {
         self.batches.iter().map(|stored| stored.batch.len()).sum()
     }
 
-    /// Removes the last batches if there are more bytes than this. The first one stays.
+    /// Removes the last batches if there are more bytes than this. The first one stays. A large one stays only alone.
     fn shorten(&mut self, bytes_max: usize) {
         let mut bytes = 0;
         let fits = |stored: &&StoredBatch| {
             bytes += plain_bytes(&stored.batch);
-            bytes <= bytes_max
+            bytes <= bytes_max && !is_large(&stored.batch)
         };
         let count = self.batches.iter().take_while(fits).count().max(1);
         self.batches.truncate(count);
@@ -199,6 +206,16 @@ impl TopicChunk {
         }
         Ok(messages)
     }
+}
+
+/// The records of a batch from this offset on, as far as clients can receive them at once.
+fn part_from(stored: StoredBatch, from: u64) -> Result<StoredBatch, hcube_core::record::BatchError> {
+    let batch = Batch::parse(stored.batch.clone())?;
+    if !batch.is_kafka() {
+        return Ok(stored);
+    }
+    let part = batch.part(u32::try_from(from - stored.base_offset).unwrap_or(u32::MAX))?;
+    Ok(StoredBatch { base_offset: from, batch: part.bytes().clone(), ..stored })
 }
 
 /// Where to continue if a read failed because the record at its offset was deleted.

@@ -1,20 +1,22 @@
 //! Finds, creates, changes and deletes topics, and checks that the client may do so. No request gets a topic in another way.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
+use hcube_api::topics::{MessageBytes, NewTopic, Partitions, TopicPatch};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::TopicInfo;
 use hcube_broker::{Answer, Request};
 use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::{Annotations, Topic};
+use hcube_core::meta::settings::MESSAGE_BYTES;
+use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::Name;
 
 use super::broker::{BrokerClient, BrokerReply};
 use super::caller::TopicAccess;
-use super::error::{may_be_stale_topic, unexpected_answer, unknown_topic};
+use super::error::{CONFLICT, may_be_stale_topic, needs_level, not_ready, unexpected_answer, unknown_topic};
 
 /// A topic after a change, which this peer has applied.
 #[derive(Debug)]
@@ -100,8 +102,12 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `topic-exists`, `forbidden`, `limit-reached`, or those of the request to the metadata leader.
-    pub async fn create_topic(&self, name: &Name, settings: CreateTopic) -> Result<ChangedTopic, Problem> {
-        self.create_annotated_topic(name, settings, Annotations::new()).await
+    pub async fn create_topic(
+        &self,
+        name: &Name,
+        settings: impl Into<NewTopic>,
+    ) -> Result<ChangedTopic, Problem> {
+        self.create_annotated_topic(name, settings.into(), Annotations::new()).await
     }
 
     /// Like [`Self::create_topic`]. Only a new topic gets the annotations.
@@ -111,10 +117,13 @@ impl BrokerClient {
     pub async fn create_annotated_topic(
         &self,
         name: &Name,
-        settings: CreateTopic,
-        annotations: Annotations,
+        settings: NewTopic,
+        mut annotations: Annotations,
     ) -> Result<ChangedTopic, Problem> {
-        let CreateTopic { partitions, retention, owner } = settings;
+        let NewTopic { partitions, retention, owner, max_message_bytes, .. } = settings;
+        if max_message_bytes.is_some() {
+            set_message_bytes(&mut annotations, max_message_bytes);
+        }
         let meta = self.handle.meta();
         let create = TopicAccess::Use(Verb::Create);
         let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
@@ -130,41 +139,90 @@ impl BrokerClient {
             groups: Vec::new(),
         };
         let changed = self.put_topic(topic, true, annotations).await?;
-        Ok(ChangedTopic { is_new: changed.topic.id == id, ..changed })
+        let is_new = changed.topic.id == id;
+        let limit = self.handle.meta().typed_settings(changed.topic.id).message_bytes_limit();
+        if !is_new && max_message_bytes.is_some_and(|wanted| wanted.get() != limit) {
+            let detail = format!("topic {name} exists, and its messages may have {limit} bytes");
+            return Err(Problem::new(Code::TopicExists, detail).with("max_message_bytes", limit));
+        }
+        Ok(ChangedTopic { is_new, ..changed })
     }
 
-    /// Fetches a topic like [`Self::fetch_topic`], together with its annotations.
+    /// Fetches a topic like [`Self::fetch_topic`], together with its settings.
     ///
     /// # Errors
     /// Those of [`Self::fetch_topic`]; `not-ready` if this peer is behind.
-    pub async fn annotated_topic(
+    pub async fn topic_with_settings(
         &self,
         name: &Name,
         access: TopicAccess,
-    ) -> Result<(Arc<Topic>, Annotations), Problem> {
+    ) -> Result<(Arc<Topic>, StoredSettings), Problem> {
         let topic = self.fetch_topic(name, access).await?;
         self.wait_applied(|meta| meta.topics_version() >= topic.version).await;
         let meta = self.handle.meta();
         if meta.topics_version() < topic.version {
-            return Err(super::error::not_ready("this peer does not have the settings of the topic yet"));
+            return Err(not_ready("this peer does not have the settings of the topic yet"));
         }
-        let annotations = meta.annotations(topic.id).clone();
-        Ok((topic, annotations))
+        let settings = meta.stored_settings(&topic);
+        Ok((topic, settings))
     }
 
-    /// Replaces the retention and the annotations of a topic.
+    /// Changes the settings of a topic, and adds partitions up to this number. If another client changes the settings at the same
+    /// time, `edit` is called again with the new ones.
     ///
     /// # Errors
-    /// `forbidden`, `unknown-topic`, `limit-reached`; `invalid-argument` if the feature level has no annotations.
-    pub async fn annotate_topic(
+    /// Those of `edit` and of [`Self::topic_with_settings`]; `limit-reached`; `invalid-argument` if the feature level has no
+    /// annotations.
+    pub async fn update_topic(
         &self,
         name: &Name,
-        retention: hcube_core::topic::Retention,
-        annotations: Annotations,
+        partitions: u16,
+        edit: impl Fn(&Topic, StoredSettings) -> Result<StoredSettings, Problem>,
     ) -> Result<ChangedTopic, Problem> {
-        let topic = self.topic(name, TopicAccess::Use(Verb::Create)).await?;
-        let topic = TopicInfo { retention, groups: Vec::new(), ..TopicInfo::from(&topic) };
-        self.put_topic(topic, false, annotations).await
+        let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
+        loop {
+            let (topic, before) = self.topic_with_settings(name, TopicAccess::Use(Verb::Create)).await?;
+            let after = edit(&topic, before.clone())?;
+            let update = TopicUpdate { name: name.clone(), id: topic.id, partitions, before, after };
+            let changed = if self.handle.meta().feature_level >= feature::TOPIC_UPDATES {
+                self.change_topic(Request::UpdateTopic(Box::new(update))).await
+            } else {
+                self.update_unchecked(&topic, update).await
+            };
+            match changed {
+                Err(problem) if problem.extra.contains_key(CONFLICT) && Instant::now() < deadline => {}
+                changed => return changed.map_err(|problem| with_name(problem, name)),
+            }
+        }
+    }
+
+    /// Makes an update with the requests of older peers. It overwrites one that is made at the same time.
+    async fn update_unchecked(
+        &self,
+        topic: &Arc<Topic>,
+        update: TopicUpdate,
+    ) -> Result<ChangedTopic, Problem> {
+        let TopicUpdate { name, id, partitions, before, after: StoredSettings { retention, annotations } } =
+            update;
+        if annotations != before.annotations {
+            let topic = TopicInfo { retention, groups: Vec::new(), ..TopicInfo::from(topic) };
+            self.put_topic(topic, false, annotations).await?;
+        }
+        self.change_topic(Request::AlterTopic { name, id, retention, partitions }).await
+    }
+
+    /// Sends a change, and waits until this peer has applied it.
+    async fn change_topic(&self, request: Request) -> Result<ChangedTopic, Problem> {
+        let changed = changed_topic(self.request(request).await?)?;
+        let topic = &changed.topic;
+        // An older request changes the retention without a new version.
+        self.wait_applied(|meta| {
+            let is_outdated =
+                |known: &Arc<Topic>| known.version == topic.version && known.retention != topic.retention;
+            meta.topics_version() >= topic.version && !meta.topic_by_id(topic.id).is_some_and(is_outdated)
+        })
+        .await;
+        Ok(changed)
     }
 
     /// Creates or changes a topic, with a request that all peers of the feature level know.
@@ -177,11 +235,7 @@ impl BrokerClient {
         let meta = self.handle.meta();
         let request = match annotations.keys().chain(meta.annotations(topic.id).keys()).next() {
             Some(setting) if meta.feature_level < feature::ANNOTATIONS => {
-                let detail = format!(
-                    "{setting} needs feature level {}; finish the upgrade first",
-                    feature::ANNOTATIONS
-                );
-                return Err(Problem::invalid(detail).with("setting", setting.as_str()));
+                return Err(needs_level(setting, feature::ANNOTATIONS).with("setting", setting.as_str()));
             }
             Some(_) => Request::PutTopic { topic: Box::new(topic), is_new, annotations },
             None => {
@@ -193,39 +247,30 @@ impl BrokerClient {
                 }
             }
         };
-        let changed = changed_topic(self.request(request).await?)?;
-        self.wait_applied(|meta| meta.topics_version() >= changed.topic.version).await;
-        Ok(changed)
+        self.change_topic(request).await
     }
 
     /// Changes the settings of a topic.
     ///
     /// # Errors
     /// `invalid-argument` for fewer partitions; those of [`Self::fetch_topic`].
-    pub async fn alter_topic(&self, name: &Name, patch: &PatchTopic) -> Result<ChangedTopic, Problem> {
-        // The patch is applied to the leader's values, because those of this peer may be old.
-        let current = self.fetch_topic(name, TopicAccess::Use(Verb::Create)).await?;
-        let retention = patch.retention.apply(current.retention.into()).into();
-        let partitions = patch.partitions.map_or(current.partitions, Partitions::get);
-        if partitions < current.partitions {
-            let detail = format!(
-                "topic {name} has {} partitions, and their number can only increase; to have fewer, copy the messages to a \
-                 new topic",
-                current.partitions
-            );
-            return Err(Problem::invalid(detail));
-        }
-        let request = Request::AlterTopic { name: name.clone(), id: current.id, retention, partitions };
-        let changed =
-            changed_topic(self.request(request).await.map_err(|problem| with_name(problem, name))?)?;
-        let topic = &changed.topic;
-        self.wait_applied(|meta| {
-            meta.topic(&topic.name).is_none_or(|known| {
-                known.id != topic.id || known.retention == topic.retention && known.version >= topic.version
-            })
-        })
-        .await;
-        Ok(changed)
+    pub async fn alter_topic(&self, name: &Name, patch: &TopicPatch) -> Result<ChangedTopic, Problem> {
+        let edit = |current: &Topic, mut settings: StoredSettings| {
+            if patch.partitions.is_some_and(|partitions| partitions.get() < current.partitions) {
+                let detail = format!(
+                    "topic {name} has {} partitions, and their number can only increase; to have fewer, copy the messages to a \
+                     new topic",
+                    current.partitions
+                );
+                return Err(Problem::invalid(detail));
+            }
+            settings.retention = patch.retention.apply(settings.retention.into()).into();
+            if let Some(bytes) = patch.max_message_bytes {
+                set_message_bytes(&mut settings.annotations, bytes);
+            }
+            Ok(settings)
+        };
+        self.update_topic(name, patch.partitions.map_or(0, Partitions::get), edit).await
     }
 
     /// Deletes a topic with all its messages.
@@ -242,6 +287,13 @@ impl BrokerClient {
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;
         Ok(changed)
     }
+}
+
+fn set_message_bytes(annotations: &mut Annotations, bytes: Option<MessageBytes>) {
+    match bytes {
+        Some(bytes) => annotations.insert(MESSAGE_BYTES.to_owned(), bytes.get().to_string()),
+        None => annotations.remove(MESSAGE_BYTES),
+    };
 }
 
 /// Adds the topic's name to an `unknown-topic` problem.

@@ -13,7 +13,7 @@ use hcube_api::admin::{Members, PeerIdentity};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
-use hcube_api::topics::{TopicDescription, TopicSummary};
+use hcube_api::topics::{TopicDetails, TopicPatch, TopicSummary};
 use hcube_client::{Admin, Client, ClientBuilder, Error, Name};
 
 use super::{MemberChange, PeerClient, PeerEndpoint, TopicChange};
@@ -57,9 +57,9 @@ impl PeerClient for HttpPeerClient {
         &'a self,
         peer: &'a PeerEndpoint,
         name: &'a Name,
-    ) -> BoxFuture<'a, Result<Option<TopicDescription>, Error>> {
+    ) -> BoxFuture<'a, Result<Option<TopicDetails>, Error>> {
         async move {
-            let describe = move |client: Client| async move { client.describe_topic(name).await }.boxed();
+            let describe = move |client: Client| async move { client.topic_details(name).await }.boxed();
             match with_client(peer, CHANGE_TIMEOUT, describe).await {
                 Ok(topic) => Ok(Some(topic)),
                 Err(error) if error.code() == Some(Code::UnknownTopic) => Ok(None),
@@ -134,6 +134,11 @@ async fn send_topic_change(client: &Client, change: &TopicChange) -> Result<(), 
     match change {
         TopicChange::Create(name, create) => client.create_topic(name, create).await.map(drop),
         TopicChange::Alter(name, patch) => client.alter_topic(name, patch).await.map(drop),
+        TopicChange::SetMessageBytes(name, bytes) => {
+            let mut patch = TopicPatch::default();
+            patch.max_message_bytes = Some(Some(*bytes));
+            client.alter_topic_with(name, &patch).await.map(drop)
+        }
         TopicChange::Delete(name) => client.delete_topic(name).await.map(drop),
         TopicChange::PutGroup(name, group, settings) => {
             client.put_group(name, group, settings).await.map(drop)

@@ -1,6 +1,6 @@
 //! Applies the deletion policy of a HypercubeTopic after its deletion was observed and confirmed.
 
-use hcube_api::topics::TopicDescription;
+use hcube_api::topics::{TopicDescription, TopicDetails};
 use hcube_crd::topic::TopicDeletionPolicy;
 use hcube_crd::{Hypercube, HypercubeTopic};
 use kube::Api;
@@ -48,7 +48,9 @@ pub async fn on_deleted(context: &Context, topic: &HypercubeTopic) -> Result<(),
     }
     let peers = ready_peers(context, &names).await?;
     let Some(peer) = peers.first() else { return Ok(()) };
-    let Some(live) = context.peers.topic(peer, &name).await? else { return Ok(()) };
+    let Some(TopicDetails { topic: live, .. }) = context.peers.topic(peer, &name).await? else {
+        return Ok(());
+    };
     let messages = match live.messages() {
         Some(number) => counted(number, "message", "messages"),
         None => "an unknown number of messages".into(),

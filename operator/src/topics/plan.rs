@@ -1,7 +1,8 @@
 //! Plans the changes that make a topic match its spec. Pure.
 
 use hcube_api::topics::{
-    CreateTopic, PartitionsError, PatchRetention, PatchTopic, RetentionPolicy, TopicDescription,
+    CreateTopic, MessageBytes, PartitionsError, PatchRetention, PatchTopic, RetentionPolicy,
+    TopicDescription, TopicDetails,
 };
 use hcube_core::ids::ClusterId;
 use hcube_crd::{ByteAmount, HypercubeTopicSpec};
@@ -16,13 +17,15 @@ pub(super) fn plan(
     spec: &HypercubeTopicSpec,
     reference: &TopicReference,
     cluster: ClusterId,
-    live: Option<&TopicDescription>,
+    details: Option<&TopicDetails>,
 ) -> Result<Vec<TopicChange>, (&'static str, String)> {
     let (name, owner) = (&reference.topic, &reference.owner);
     let invalid = |message: String| ("InvalidSpec", message);
     let partitions =
         spec.partitions.try_into().map_err(|error: PartitionsError| invalid(error.to_string()))?;
     let retention = retention(spec).map_err(invalid)?;
+    let message_bytes = message_bytes(spec).map_err(|error| invalid(format!("maxMessageSize: {error}")))?;
+    let live = details.map(|details| &details.topic);
     let mut changes = Vec::new();
     match live {
         None => {
@@ -51,6 +54,11 @@ pub(super) fn plan(
             }
         }
     }
+    if let Some(bytes) =
+        message_bytes.filter(|bytes| details.is_none_or(|live| live.max_message_bytes != Some(*bytes)))
+    {
+        changes.push(TopicChange::SetMessageBytes(name.clone(), bytes));
+    }
     if live.map_or(0, |live| live.read_replicas) != spec.read_replicas {
         changes.push(TopicChange::SetReadReplicas(name.clone(), cluster, spec.read_replicas));
     }
@@ -60,6 +68,12 @@ pub(super) fn plan(
 /// Whether a HypercubeTopic may change and delete an existing topic. In the namespace of the Hypercube it may always.
 pub(super) fn may_manage(owner: &str, live: &TopicDescription) -> bool {
     owner.is_empty() || live.owner == owner
+}
+
+fn message_bytes(spec: &HypercubeTopicSpec) -> Result<Option<MessageBytes>, String> {
+    let Some(size) = &spec.max_message_size else { return Ok(None) };
+    let bytes = size.bytes().map_err(|error| error.to_string())?;
+    MessageBytes::try_from(bytes).map(Some).map_err(|error| error.to_string())
 }
 
 pub(super) fn retention(spec: &HypercubeTopicSpec) -> Result<RetentionPolicy, String> {
@@ -88,6 +102,9 @@ pub(super) fn describe(change: &TopicChange, existed: bool) -> (&'static str, St
             ("PartitionsAdded", format!("topic {name} has {partitions} now"))
         }
         TopicChange::Alter(name, _) => ("Altered", format!("changed the retention of topic {name}")),
+        TopicChange::SetMessageBytes(name, bytes) => {
+            ("Altered", format!("the messages of topic {name} may have {} bytes now", bytes.get()))
+        }
         TopicChange::Delete(name) => ("Deleted", format!("deleted topic {name}")),
         TopicChange::SetReadReplicas(name, _, count) => {
             ("ReadReplicasSet", format!("set the read replicas of topic {name} to {count}"))
@@ -145,7 +162,8 @@ mod tests {
             topic: "quakes".parse().unwrap(),
             owner: owner.to_owned(),
         };
-        plan(&spec, &reference, ClusterId(1), live).map_err(|(reason, _)| reason)
+        plan(&spec, &reference, ClusterId(1), live.cloned().map(Into::into).as_ref())
+            .map_err(|(reason, _)| reason)
     }
 
     /// Returns the Event reasons of the planned changes.
@@ -186,6 +204,12 @@ mod tests {
         assert_eq!(changes(json!({}), Some(&plain)), Ok(vec![]));
         assert_eq!(changes(json!({"retention": {"ageSeconds": 5}}), Some(&plain)), Ok(vec!["Altered"]));
         assert_eq!(changes(json!({"partitions": 2}), Some(&plain)), Ok(vec!["PartitionsAdded"]));
+        let large = plan_for("", json!({"maxMessageSize": "10Mi"}), Some(&plain)).unwrap();
+        assert!(
+            matches!(&large[..], [TopicChange::SetMessageBytes(_, bytes)] if bytes.get() == 10 << 20),
+            "{large:?}"
+        );
+        assert_eq!(changes(json!({"maxMessageSize": "11Mi"}), Some(&plain)), Err("InvalidSpec"));
         let custom = live(1, RetentionPolicy { age_ms: Some(5000), bytes: Some(1 << 30) }, 1);
         let same = json!({"retention": {"ageSeconds": 5, "size": "1Gi"}, "readReplicas": 1});
         assert_eq!(changes(same, Some(&custom)), Ok(vec![]));

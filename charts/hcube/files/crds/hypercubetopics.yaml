@@ -136,6 +136,11 @@ spec:
                   required:
                     - name
                   type: object
+                maxMessageSize:
+                  description: Maximum size of a message, and of a batch of a Kafka producer, such as `4Mi`. At most `10Mi`. Without this field, the topic keeps its limit, which is `1Mi` at first.
+                  nullable: true
+                  pattern: ^(\d+(\.\d*)?|\.\d+)([eE]\d+|[KMGTPE]i|[kMGTPE])?$
+                  x-kubernetes-int-or-string: true
                 partitions:
                   default: 1
                   description: Number of partitions. Can be increased; then many keys are assigned to another partition.

@@ -88,7 +88,7 @@ codes! {
     InvalidCursor = "invalid-cursor", BAD_REQUEST, Never, "Invalid cursor",
         "The cursor is malformed, has an unknown version, or belongs to another topic, such as a deleted one with the same name.";
     MessageTooLarge = "message-too-large", PAYLOAD_TOO_LARGE, Never, "Message too large",
-        "Key, headers and value of a message together exceed the size limit.";
+        "Key, headers and value of a message together exceed the size limit of the topic.";
     BatchTooLarge = "batch-too-large", PAYLOAD_TOO_LARGE, Never, "Batch too large",
         "The batch exceeds the limit of bytes or messages per request. Split it.";
     OffsetOutOfRange = "offset-out-of-range", RANGE_NOT_SATISFIABLE, Never, "Offset out of range",

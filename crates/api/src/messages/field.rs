@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
+use hcube_core::limits;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
@@ -21,12 +22,24 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Returns a string if the bytes are UTF-8, else base64.
+/// Returns a string if the bytes are UTF-8, else base64. Large text is base64 as well if that is shorter than its escapes.
 pub(crate) fn split(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     match std::str::from_utf8(bytes) {
-        Ok(text) => (Some(text), None),
-        Err(_) => (None, Some(BASE64.encode(bytes))),
+        Ok(text) if text.len() <= limits::MESSAGE_BYTES_DEFAULT || escape_bytes(bytes) <= text.len() / 3 => {
+            (Some(text), None)
+        }
+        _ => (None, Some(BASE64.encode(bytes))),
     }
+}
+
+/// The bytes that JSON adds to a text.
+fn escape_bytes(text: &[u8]) -> usize {
+    let added = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    text.iter().map(added).sum()
 }
 
 /// Decodes base64. White space is ignored, because many programs wrap the lines. The error message contains the name of the
@@ -119,8 +132,18 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers, A::Error> {
         use serde::de::Error as _;
         let mut headers = Vec::new();
+        let mut name_bytes = 0;
         while let Some((name, json)) = map.next_entry::<String, Value>()? {
             let values = from_json(&name, &json).map_err(A::Error::custom)?;
+            // Each value gets a copy of the name.
+            name_bytes += name.len() * values.len();
+            if name_bytes > limits::MESSAGE_BYTES_MAX || headers.len() + values.len() > limits::HEADERS_MAX {
+                return Err(A::Error::custom(format!(
+                    "a message has at most {} headers and {} bytes",
+                    limits::HEADERS_MAX,
+                    limits::MESSAGE_BYTES_MAX
+                )));
+            }
             headers.extend(values.into_iter().map(|value| (name.clone(), value)));
         }
         Ok(Headers(headers))

@@ -256,7 +256,7 @@ impl Head {
             return Err(FrameError::Magic);
         }
         // Checked before the body arrives, so that a wrong length cannot make the client buffer gigabytes.
-        if length > limits::BATCH_BYTES_MAX {
+        if length > limits::LARGE_BATCH_BYTES_MAX {
             return Err(FrameError::Length(length));
         }
         Ok(Some(Self { length, partition, base_offset, timestamp_ms }))

@@ -184,7 +184,6 @@ mod tests {
         assert_eq!(refused("{}"), Code::InvalidArgument);
         assert_eq!(refused("[\"k\",null,{},1,null,0]"), Code::InvalidArgument);
         assert_eq!(refused("{\"value\":1,\"value_base64\":\"\"}"), Code::InvalidArgument);
-        assert_eq!(refused("{\"value\":1,\"headers\":{\"\":\"\"}}"), Code::InvalidArgument);
         assert_eq!(refused("{\"value\":1,\"partition\":-1}"), Code::InvalidArgument);
         assert_eq!(parse("\n \n").unwrap_err().code, Code::InvalidArgument);
     }

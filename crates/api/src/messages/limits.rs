@@ -26,11 +26,13 @@ impl PublishLimits {
     /// `message-too-large` to a single message.
     #[must_use]
     pub fn body_bytes(self, format: PublishFormat) -> usize {
+        let lengths = limits::LARGE_BATCH_BYTES_MAX - limits::MESSAGE_BYTES_MAX;
+        let batch_bytes = limits::BATCH_BYTES_MAX.max(self.message_bytes + lengths);
         match format {
             PublishFormat::Single => self.message_bytes,
-            PublishFormat::Batch => limits::BATCH_BYTES_MAX,
+            PublishFormat::Batch => batch_bytes,
             // Base64 grows data by a third, and each line repeats the field names.
-            PublishFormat::Ndjson => 2 * limits::BATCH_BYTES_MAX,
+            PublishFormat::Ndjson => (2 * limits::BATCH_BYTES_MAX).max(batch_bytes + self.message_bytes / 3),
         }
     }
 }
@@ -43,7 +45,7 @@ pub(super) fn check_record(record: &Record, limits: PublishLimits) -> Result<(),
     let bytes = record.payload_bytes();
     if bytes > limits.message_bytes {
         let detail = format!(
-            "key, headers and value together have {bytes} bytes; the limit is {}",
+            "key, headers and value together have {bytes} bytes; the limit is {}; to raise it, use `hcube topic alter --max-message-bytes`",
             limits.message_bytes
         );
         return Err(Problem::new(Code::MessageTooLarge, detail));
@@ -55,14 +57,5 @@ pub(super) fn check_record(record: &Record, limits: PublishLimits) -> Result<(),
             limits::HEADERS_MAX
         )));
     }
-    let is_invalid = |name: &str| {
-        name.is_empty() || name.len() > limits::NAME_BYTES_MAX || name.chars().any(char::is_control)
-    };
-    match record.headers.iter().find(|(name, _)| is_invalid(name)) {
-        Some((name, _)) => Err(Problem::invalid(format!(
-            "invalid header name {name:?}: it must have 1 to {} bytes and no control characters",
-            limits::NAME_BYTES_MAX
-        ))),
-        None => Ok(()),
-    }
+    Ok(())
 }

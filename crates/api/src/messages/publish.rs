@@ -207,8 +207,8 @@ impl PublishRequest {
             let detail = format!("the request has more than {} messages; split it", limits.messages);
             return Err(Problem::new(Code::BatchTooLarge, detail));
         }
-        // Decoding each record is slow, so do it only if a header or a size may be invalid.
-        if summary.has_headers || summary.payload_bytes_max > limits.message_bytes {
+        // Decoding each record is slow, so do it only to find the one that is too large.
+        if summary.payload_bytes_max > limits.message_bytes {
             for (line, record) in (1u64..).zip(&batch.records()?) {
                 check_record(record, limits).map_err(|problem| problem.at_line(line))?;
             }

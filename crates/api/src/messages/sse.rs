@@ -27,8 +27,8 @@ pub const PROBLEM: &str = "problem";
 pub const KEEP_ALIVE: &[u8] = b":\n";
 /// A stream may begin with a byte order mark.
 const MARK: char = '\u{feff}';
-/// Maximum size of one event. A message of 1 MiB grows at most sixfold in JSON.
-const EVENT_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of one event. The headers of a message grow at most sixfold in JSON.
+const EVENT_BYTES_MAX: usize = 6 * hcube_core::limits::LARGE_BATCH_BYTES_MAX;
 
 /// Returns the begin of a stream, which sets the ID and delivers no event.
 ///

@@ -17,7 +17,7 @@ use crate::error::Code;
 use crate::json::NameSchema;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
 use crate::publishers::{Publisher, RegisterPublisher};
-use crate::topics::{CreateTopic, PatchTopic, PurgeTopic, TopicDescription, TopicList};
+use crate::topics::{NewTopic, PurgeTopic, TopicDetails, TopicList, TopicPatch};
 use crate::{media, paths};
 
 /// Every endpoint of both ports.
@@ -134,13 +134,13 @@ fn topics() -> Vec<Endpoint> {
         },
         Endpoint {
             parameters: vec![in_topic()],
-            request: json_body(of::<CreateTopic>(), true),
+            request: json_body(of::<NewTopic>(), true),
             responses: vec![
-                json_response(201, "The topic has been created.", of::<TopicDescription>()),
+                json_response(201, "The topic has been created.", of::<TopicDetails>()),
                 json_response(
                     200,
                     "The topic exists already, with the same partitions and retention.",
-                    of::<TopicDescription>(),
+                    of::<TopicDetails>(),
                 ),
             ],
             problems: problems(&[
@@ -155,7 +155,7 @@ fn topics() -> Vec<Endpoint> {
             responses: vec![json_response(
                 200,
                 "Retention, partitions and replicas of the topic.",
-                of::<TopicDescription>(),
+                of::<TopicDetails>(),
             )],
             problems: problems(&[&named, &[Code::NotReady]]),
             ..row(Operation::DescribeTopic, Method::GET, paths::TOPIC, "Describe a topic")
@@ -163,10 +163,10 @@ fn topics() -> Vec<Endpoint> {
         Endpoint {
             parameters: vec![in_topic()],
             request: Some(RequestContent {
-                content: vec![(media::MERGE_PATCH, of::<PatchTopic>()), (media::JSON, of::<PatchTopic>())],
+                content: vec![(media::MERGE_PATCH, of::<TopicPatch>()), (media::JSON, of::<TopicPatch>())],
                 optional: false,
             }),
-            responses: vec![json_response(200, "The topic after the change.", of::<TopicDescription>())],
+            responses: vec![json_response(200, "The topic after the change.", of::<TopicDetails>())],
             problems: problems(&[&named, &[Code::DiskFull], &BODY, &ROUTING]),
             ..row(
                 Operation::AlterTopic,
@@ -181,7 +181,7 @@ fn topics() -> Vec<Endpoint> {
             responses: vec![json_response(
                 200,
                 "The topic afterwards. Some replicas may still return the messages for a moment.",
-                of::<TopicDescription>(),
+                of::<TopicDetails>(),
             )],
             problems: problems(&[
                 &named,

@@ -72,6 +72,7 @@ impl Peer {
             }
             Err(CommandError::Exists(topic)) => Err(Error::TopicExists(Box::new(TopicInfo::from(&topic)))),
             Err(CommandError::Unknown | CommandError::Deleted) => Err(Error::UnknownTopic),
+            Err(CommandError::Conflict) => Err(Error::Conflict),
             Err(CommandError::TooMany) => Err(Error::TooManyTopics),
             Err(CommandError::Quota(reached)) => Err(Error::Quota(reached)),
             Err(CommandError::Change(refusal)) => Err(Error::Change(refusal)),
@@ -124,14 +125,19 @@ impl Peer {
     fn complete_commits(&mut self, shard: ShardId, entry: &CommittedEntry, result: &Result<Answer, Error>) {
         let Some(waiting) = self.pending_commits.get_mut(&shard) else { return };
         // Calls that wait for earlier entries are already completed.
-        let later = waiting.split_off(&(entry.index + 1));
+        // No entry of an earlier term can follow this one.
+        let discarded = waiting
+            .range(entry.index + 1..)
+            .take_while(|(_, calls)| calls.iter().all(|call| call.term < entry.term));
+        let last = discarded.last().map_or(entry.index, |(index, _)| *index);
+        let later = waiting.split_off(&(last + 1));
         let due = std::mem::replace(waiting, later);
         for PendingCommit { term, call, answer } in due.into_values().flatten() {
             if term == entry.term {
                 let result = result.clone().map(|found| answer.unwrap_or(found));
                 self.finish(call, result);
             } else {
-                // Another leader's entry has this index, so the call's entry was discarded and a retry is safe.
+                // Another leader has discarded the call's entry, so a retry is safe.
                 self.park(call);
             }
         }
@@ -173,6 +179,9 @@ impl Peer {
     /// Handles a change of the term, the leader or the role of the local replica.
     pub(super) fn role_changed(&mut self, role: Role) {
         let shard = role.shard;
+        if role.leader.is_some() {
+            self.pipelines.set_term(shard, role.term);
+        }
         let term = role.leads.then_some(role.term);
         let ticks = self.ticks;
         let changed = self.leadership_mut(shard).is_some_and(|leadership| leadership.set(term, ticks));

@@ -36,6 +36,9 @@ impl Peer {
         if full {
             self.finish(id, Err(Error::Overloaded));
         } else {
+            if let Some(call) = self.calls.get(id) {
+                self.pipelines.wait(id, call);
+            }
             self.dispatch(id);
         }
     }
@@ -56,9 +59,7 @@ impl Peer {
 
     /// Completes a call whose request took this path.
     pub(super) fn finish_with_path(&mut self, id: CallId, result: Result<Answer, Error>, path: Vec<Vertex>) {
-        self.remove_poll(id);
-        self.leave_poll(id);
-        let Some(call) = self.calls.remove(id) else { return };
+        let Some(call) = self.remove_call(id) else { return };
         match call.origin {
             Origin::Client(id) => self.actions.push(Action::Reply { id, reply: Reply { result, path } }),
             Origin::Peer(to, id) => {
@@ -75,21 +76,28 @@ impl Peer {
     /// it has proposed remain.
     pub(super) fn cancel(&mut self, origin: Origin) {
         let Some(id) = self.calls.by_origin(origin) else { return };
-        self.remove_poll(id);
-        self.leave_poll(id);
-        if let Some(Call { state: CallState::Forwarded(to), .. }) = self.calls.remove(id) {
+        if let Some(Call { state: CallState::Forwarded(to), .. }) = self.remove_call(id) {
             self.actions.push(Action::Send { to, frame: Frame::Cancel(id) });
         }
+    }
+
+    fn remove_call(&mut self, id: CallId) -> Option<Call> {
+        self.remove_poll(id);
+        self.leave_poll(id);
+        let call = self.calls.remove(id)?;
+        self.pipelines.remove(id, &call);
+        Some(call)
     }
 
     /// Retries the call later. A peer that was removed from the cluster fails it at once, so that the sender can try
     /// another peer.
     pub(super) fn park(&mut self, id: CallId) {
         self.calls.set_state(id, CallState::Parked);
+        let Some(call) = self.calls.get(id) else { return };
+        self.pipelines.wait(id, call);
         if !self.is_removed() {
             return;
         }
-        let Some(call) = self.calls.get(id) else { return };
         let error = match call.origin {
             _ if call.may_be_executed => Error::OutcomeUnknown,
             Origin::Peer(..) => Error::NotLeader(None),

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::rng::Rng;
 
-use crate::RequestId;
 use crate::command::PartitionId;
+use crate::frame::PublishOrder;
 use crate::request::Request;
+use crate::{PublishConnection, RequestId};
 
 /// Identifies a call at this peer, and in the frames to the next peer.
 pub(super) type CallId = u64;
@@ -27,7 +28,7 @@ pub(super) enum Origin {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallState {
-    /// Waits until a leader or a link is available. Retried on every tick and leader change.
+    /// Waits for a leader, a link, or an earlier publish of its connection. Retried on every tick and leader change.
     Parked,
     /// Waits until its log entry is applied.
     Commit,
@@ -86,6 +87,10 @@ pub(super) struct Call {
     pub confirmed: bool,
     /// Set while the call takes part in coalescing.
     pub poll: Option<PollKey>,
+    /// The connection of this peer whose publishes keep their order.
+    pub connection: Option<PublishConnection>,
+    /// Set if such a publish is forwarded.
+    pub order: Option<PublishOrder>,
 }
 
 impl Call {
@@ -103,7 +108,15 @@ impl Call {
             may_be_executed: false,
             confirmed: false,
             poll: None,
+            connection: None,
+            order: None,
         }
+    }
+
+    /// See [`PublishConnection::may_begin_anywhere`].
+    pub fn may_begin_anywhere(&self) -> bool {
+        self.connection.is_some_and(|connection| connection.may_begin_anywhere)
+            || self.order.is_some_and(|order| order.may_begin_anywhere)
     }
 
     /// Whether the request came from another peer.

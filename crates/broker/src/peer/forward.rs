@@ -27,11 +27,19 @@ impl Peer {
     pub(super) fn dispatch(&mut self, id: CallId) {
         let Some(call) = self.calls.get(id) else { return };
         let shard = call.request.shard(&self.meta);
-        match self.destination(shard, call) {
-            Ok(Destination::Local) => self.serve(id, shard),
-            Ok(Destination::Remote(node)) => self.forward(id, node),
-            Err(blocked) => self.blocked(id, blocked),
+        let destination = match self.destination(shard, call) {
+            Ok(destination) => destination,
+            Err(blocked) => return self.blocked(id, blocked),
+        };
+        let node = if let Destination::Remote(node) = destination { node } else { self.node };
+        if !self.take_turn(id, shard, node) {
+            return;
         }
+        match destination {
+            Destination::Local => self.serve(id, shard),
+            Destination::Remote(node) => self.forward(id, node),
+        }
+        self.end_turn(id);
     }
 
     /// Decides which peer should serve a call.
@@ -152,6 +160,7 @@ impl Peer {
             ttl,
             timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
             request,
+            order: call.order,
         };
         call.may_be_executed |= properties.mutates;
         call.tries += 1;
@@ -174,12 +183,13 @@ impl Peer {
 
     /// Handles a request from another peer.
     pub(super) fn forwarded_request(&mut self, from: NodeId, forwarded: ForwardedRequest) {
-        let ForwardedRequest { id, target, mut path, ttl, timeout_ms, request } = forwarded;
+        let ForwardedRequest { id, target, mut path, ttl, timeout_ms, request, order } = forwarded;
         path.push(self.vertex);
         let deadline_ms = self.now.mono_ms + u64::from(timeout_ms);
         let mut call = Call::new(Origin::Peer(from, id), request, deadline_ms, path);
         call.ttl = ttl;
         call.target = Some(target);
+        call.order = order;
         self.start_call(call);
     }
 
@@ -205,7 +215,17 @@ impl Peer {
                 };
                 self.park(id);
                 if retry_now {
-                    self.dispatch(id);
+                    self.retry_now(id);
+                }
+            }
+            Err(Error::OutOfOrder { leader, term }) if !call.is_forwarded() => {
+                call.may_be_executed = false;
+                let retry_now = call.tries < IMMEDIATE_REDIRECTS;
+                self.leader_hints.insert(shard, leader);
+                self.pipelines.set_term(shard, term);
+                self.park(id);
+                if retry_now {
+                    self.retry_now(id);
                 }
             }
             result => {

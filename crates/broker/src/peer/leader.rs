@@ -119,7 +119,7 @@ impl Peer {
         }
         match &call.request {
             Request::Publish { topic, partition, batch } => {
-                self.publish_step(shard, topic, *partition, batch, call.confirmed)
+                self.ordered_publish_step(shard, call, topic, *partition, batch)
             }
             Request::Pull(_) => Ok(LeaderStep::Pull),
             Request::Consume(request) => self.consume_step(shard, request),
@@ -142,10 +142,12 @@ impl Peer {
             Request::FindTopic { .. }
             | Request::Describe { .. }
             | Request::DescribeGroup { .. }
+            | Request::TimeIndex { .. }
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
             | Request::AlterTopic { .. }
             | Request::PutTopic { .. }
+            | Request::UpdateTopic(_)
             | Request::DeleteTopic { .. }
             | Request::PutGroup { .. }
             | Request::DeleteGroup { .. }
@@ -172,6 +174,7 @@ impl Peer {
             Request::PutTopic { topic, is_new, annotations } => {
                 MetaCommand::PutTopic { topic: (*topic).into(), is_new, annotations }
             }
+            Request::UpdateTopic(update) => MetaCommand::UpdateTopic(*update),
             Request::DeleteTopic { name, id } => MetaCommand::DeleteTopic { name, id },
             Request::Change(change) => {
                 self.check_change(&change)?;
@@ -198,7 +201,10 @@ impl Peer {
 
     fn take_leader_step(&mut self, id: CallId, shard: ShardId, step: LeaderStep) {
         let (proposed, answer) = match step {
-            LeaderStep::Answer(answer) => return self.finish(id, Ok(answer)),
+            LeaderStep::Answer(answer) => {
+                self.accept_attempt(id, shard);
+                return self.finish(id, Ok(answer));
+            }
             LeaderStep::Confirm => return self.confirm(id, shard),
             LeaderStep::Pull => return self.pull(id, shard),
             LeaderStep::Consume(key) => return self.consume(id, key),
@@ -218,7 +224,10 @@ impl Peer {
             LeaderStep::AwaitEntry { index, term, answer } => (Ok(Proposed { term, index }), Some(answer)),
         };
         match proposed {
-            Ok(proposed) => self.await_commit(id, shard, proposed, answer),
+            Ok(proposed) => {
+                self.accept_attempt(id, shard);
+                self.await_commit(id, shard, proposed, answer);
+            }
             // The command is not in the log, so a retry is safe.
             Err(_) => self.park(id),
         }
@@ -265,9 +274,14 @@ impl Peer {
             call.confirmed = true;
         }
         let Some(call) = self.calls.get(id) else { return };
+        if let Request::TimeIndex { topic, partition, learned: Some(span) } = &call.request
+            && let Some(replica) = self.slots.get_mut(&shard)
+        {
+            replica.slot.learn_time_span((topic.id, *partition), span);
+        }
         match &call.request {
             Request::Pull(_) => self.pull(id, shard),
-            Request::Publish { .. } => self.dispatch(id),
+            Request::Publish { .. } => self.retry_now(id),
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
                 Err(blocked) => self.blocked(id, blocked),
@@ -287,6 +301,11 @@ impl Peer {
                 self.check_exists(topic, *partition)?;
                 self.check_group(topic.id, *consumer_group)?;
                 Ok(self.describe_group((shard, (topic.id, *partition), *consumer_group), *dead_from))
+            }
+            Request::TimeIndex { topic, partition, .. } => {
+                self.check_exists(topic, *partition)?;
+                let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
+                Ok(Answer::TimeIndex(replica.slot.time_spans((topic.id, *partition))))
             }
             Request::SlotOffsets { partitions, .. } => {
                 let slot = self.slots.get(&shard).map(|replica| &replica.slot);

@@ -7,6 +7,7 @@ use hcube_core::record::Batch;
 
 use super::Peer;
 use super::call::Blocked;
+use super::calls::{Call, CallId};
 use super::leader::LeaderStep;
 use crate::command::SlotCommand;
 use crate::proposals::PublishDecision;
@@ -14,14 +15,48 @@ use crate::request::{Answer, Error, TopicRef};
 use crate::slot::{BatchMetadata, SequenceError};
 
 impl Peer {
-    /// Decides how to handle a published batch. `confirmed` means that this peer has just confirmed its leadership.
-    pub(super) fn publish_step(
+    /// Decides how to handle a published batch, and returns one that is not in its place to its sender.
+    pub(super) fn ordered_publish_step(
         &self,
         shard: ShardId,
+        call: &Call,
         topic: &TopicRef,
         partition: u16,
         batch: &Batch,
-        confirmed: bool,
+    ) -> Result<LeaderStep, Blocked> {
+        let decide = || self.publish_step(shard, call, topic, partition, batch);
+        let Some(order) = &call.order else { return decide() };
+        let leadership = self.leadership(shard).ok_or(Blocked::Park)?;
+        let term = leadership.term.ok_or(Blocked::Park)?;
+        let out_of_order = || Err(Error::OutOfOrder { leader: self.node, term }.into());
+        let has_predecessor = leadership.attempts.has_predecessor(order)
+            || failpoints::is_enabled(Failpoint::PredecessorNotChecked);
+        if order.term != term || !has_predecessor {
+            return out_of_order();
+        }
+        match decide()? {
+            LeaderStep::Publish { .. } if leadership.attempts.is_overtaken(order) => out_of_order(),
+            step => Ok(step),
+        }
+    }
+
+    /// Records that a forwarded publish is in the log, so that its successor may follow.
+    pub(super) fn accept_attempt(&mut self, id: CallId, shard: ShardId) {
+        let Some(order) = self.calls.get(id).and_then(|call| call.order) else { return };
+        let Some(leadership) = self.leadership_mut(shard) else { return };
+        // Only a duplicate can be accepted behind a later attempt.
+        if !leadership.attempts.is_overtaken(&order) {
+            leadership.attempts.add(&order);
+        }
+    }
+
+    fn publish_step(
+        &self,
+        shard: ShardId,
+        call: &Call,
+        topic: &TopicRef,
+        partition: u16,
+        batch: &Batch,
     ) -> Result<LeaderStep, Blocked> {
         if let Some(open) = self.opening(shard, topic, partition)? {
             return Ok(LeaderStep::First(open));
@@ -42,7 +77,13 @@ impl Peer {
         }
         let partition = (topic.id, partition);
         let replicas = self.voters_count(shard);
-        match replica.proposals.check_batch(&replica.slot, partition, batch, time_ms) {
+        match replica.proposals.check_batch(
+            &replica.slot,
+            partition,
+            batch,
+            time_ms,
+            call.may_begin_anywhere(),
+        ) {
             // Duplicates of stored batches are acknowledged even if the disk is full.
             PublishDecision::Append { .. } if self.disk_full => Err(Error::DiskFull.into()),
             PublishDecision::Append { base_offset, timestamp_ms } => Ok(LeaderStep::Publish {
@@ -69,7 +110,7 @@ impl Peer {
             // A deposed leader may lack batches that its successor acknowledged. Confirm the leadership before
             // refusing.
             PublishDecision::Refused(_)
-                if !confirmed && !failpoints::is_enabled(Failpoint::UnconfirmedRefusal) =>
+                if !call.confirmed && !failpoints::is_enabled(Failpoint::UnconfirmedRefusal) =>
             {
                 Ok(LeaderStep::Confirm)
             }
@@ -180,7 +221,10 @@ mod tests {
         let peer = cluster.peers.get_mut(&leader).unwrap();
         let last = peer.shards.indexes(shard).unwrap().last;
         let request = publish(&topic, batch(5, 3, 2));
-        peer.handle_event(cluster.now, Event::Request { id: RequestId(99), request, timeout_ms: 1_000 });
+        peer.handle_event(
+            cluster.now,
+            Event::Request { id: RequestId(99), request, timeout_ms: 1_000, connection: None },
+        );
         let retry = step(peer, shard, &topic, batch(5, 3, 2), false);
         assert!(matches!(retry, Ok(LeaderStep::AwaitEntry { index, .. }) if index == last + 1), "{retry:?}");
         assert_eq!(published(&retry), Some((3, true)));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hcube_core::ids::ReplicaId;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use super::pipeline::AcceptedAttempts;
 use super::slow_disk::DiskLag;
 use crate::proposals::Proposals;
 use crate::slot::SlotStateMachine;
@@ -21,6 +22,7 @@ pub(super) struct Leadership {
     /// The monotonic time at which the leader became ready, in milliseconds.
     pub ready_ms: u64,
     pub disk_lag: DiskLag,
+    pub attempts: AcceptedAttempts,
 }
 
 impl Leadership {

@@ -16,6 +16,7 @@ use super::clock::Clocks;
 use super::coalesce::Coalescer;
 use super::compaction::CompactionQueue;
 use super::membership::MembershipState;
+use super::pipeline::Pipelines;
 use super::replica::{Leadership, SlotReplica};
 use super::retention::LogStartSearches;
 use crate::command::SlotCommand;
@@ -86,6 +87,7 @@ impl Peer {
             slots,
             shards,
             calls: Calls::new(&mut rng),
+            pipelines: Pipelines::new(rng.next_u64()),
             pending_commits: BTreeMap::new(),
             pending_reads: BTreeMap::new(),
             polls: BTreeMap::new(),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::record::Batch;
+use hcube_core::record::{Batch, greatest_timestamp_ms};
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use super::Peer;
@@ -277,8 +277,7 @@ impl Peer {
         let location = ChunkLocation::File(writing.file);
         match writing.chunks.last_mut() {
             Some((last, before)) if *last == partition && before.end == chunk.first => {
-                let bytes = before.bytes + chunk.bytes;
-                *before = Chunk { first: before.first, bytes, location, ..chunk };
+                *before = before.followed_by(Chunk { location, ..chunk });
             }
             _ => writing.chunks.push((partition, Chunk { location, ..chunk })),
         }
@@ -399,10 +398,13 @@ pub(super) fn pulled(from: u64, batches: Vec<StoredBatch>) -> Answer {
 fn chunk_of(batches: &[StoredBatch]) -> Option<Chunk> {
     let (first, last) = (batches.first()?, batches.last()?);
     let records = Batch::parse(last.batch.clone()).ok()?.records_count();
+    let mut greatest_ms =
+        batches.iter().map(|stored| greatest_timestamp_ms(&stored.batch, stored.timestamp_ms));
     Some(Chunk {
         first: first.base_offset,
         end: last.base_offset + u64::from(records),
         timestamp_ms: last.timestamp_ms,
+        greatest_ms: greatest_ms.try_fold(i64::MIN, |all, one| Some(all.max(one?))),
         bytes: batches.iter().map(|stored| stored.batch.len() as u64).sum(),
         location: ChunkLocation::Log(0),
     })

@@ -20,7 +20,7 @@ pub(super) struct TestCluster {
     pub now: Now,
     /// Nodes whose frames are lost, although their links look healthy.
     pub isolated: BTreeSet<NodeId>,
-    replies: BTreeMap<RequestId, Reply>,
+    pub replies: BTreeMap<RequestId, Reply>,
     last_request: u64,
 }
 
@@ -152,7 +152,7 @@ impl TestCluster {
     pub fn send(&mut self, node: NodeId, request: Request) -> RequestId {
         self.last_request += 1;
         let id = RequestId(self.last_request);
-        self.event(node, Event::Request { id, request, timeout_ms: 10_000 });
+        self.event(node, Event::Request { id, request, timeout_ms: 10_000, connection: None });
         id
     }
 

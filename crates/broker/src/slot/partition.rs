@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ConsumerGroupId, ProducerId};
-use hcube_core::record::Batch;
+use hcube_core::record::{Batch, greatest_timestamp_ms};
 use hcube_log::SortedFileId;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,8 @@ pub struct Chunk {
     /// Timestamp of the newest record, in milliseconds since 1970. After a correction of the slot's time, batches may have
     /// later ones.
     pub timestamp_ms: u64,
+    /// No record has a later timestamp for Kafka consumers. `None` for records of older versions, until they are searched.
+    pub greatest_ms: Option<i64>,
     pub bytes: u64,
     pub location: ChunkLocation,
 }
@@ -245,6 +248,7 @@ impl PartitionState {
             first: base_offset,
             end: self.next_offset,
             timestamp_ms,
+            greatest_ms: greatest_timestamp_ms(batch.bytes(), timestamp_ms),
             bytes: batch.bytes().len() as u64,
             location: ChunkLocation::Log(index),
         });
@@ -294,7 +298,7 @@ impl PartitionState {
             let chunk = if moves(&chunk) { Chunk { location, ..chunk } } else { chunk };
             match chunks.back_mut() {
                 Some(last) if last.joins(&chunk) && last.bytes + chunk.bytes <= bytes_max => {
-                    *last = Chunk { first: last.first, bytes: last.bytes + chunk.bytes, ..chunk };
+                    *last = last.followed_by(chunk);
                 }
                 _ => chunks.push_back(chunk),
             }
@@ -316,12 +320,27 @@ impl PartitionState {
         self.chunks_from(offset).next().map(|chunk| chunk.timestamp_ms)
     }
 
+    pub(super) fn chunks_mut(&mut self) -> impl Iterator<Item = &mut Chunk> {
+        self.chunks.iter_mut()
+    }
+
     pub(super) fn set_chunks(&mut self, chunks: Vec<Chunk>) {
         self.chunks = chunks.into();
     }
 }
 
 impl Chunk {
+    /// This chunk and the next one together, at the location of the next one.
+    #[must_use]
+    pub fn followed_by(self, next: Self) -> Self {
+        let greatest_ms = if failpoints::is_enabled(Failpoint::GreatestTimeOfLastChunk) {
+            next.greatest_ms
+        } else {
+            self.greatest_ms.zip(next.greatest_ms).map(|(one, other)| one.max(other))
+        };
+        Self { first: self.first, bytes: self.bytes + next.bytes, greatest_ms, ..next }
+    }
+
     /// Whether the next chunk directly follows this one in the same file.
     fn joins(&self, next: &Self) -> bool {
         matches!(self.location, ChunkLocation::File(_))

@@ -1,5 +1,8 @@
 //! Encoding of a slot's state for snapshots: a format version, then the state in postcard. Format 5 has the correction
 //! of the slot's time before the state.
+//!
+//! The greatest timestamps of all chunks may follow. They need no feature level: older peers ignore what follows the state, and
+//! newer ones can find them again.
 
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
@@ -20,26 +23,33 @@ impl SlotStateMachine {
             Some(correction) => postcard::to_extend(&(correction, self), vec![CORRECTED_FORMAT]),
             None => postcard::to_extend(self, vec![FORMAT]),
         };
+        let chunks = self.partitions.values().flat_map(PartitionState::chunks);
+        let greatest_ms: Vec<Option<i64>> = chunks.map(|chunk| chunk.greatest_ms).collect();
+        let encoded = encoded.and_then(|out| postcard::to_extend(&greatest_ms, out));
         encoded.expect("a compacted slot state can be encoded").into()
     }
 
     /// # Errors
     /// If the bytes are invalid or have an unknown format version.
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
-        let mut slot: Self = match bytes.split_first() {
-            Some((&FORMAT, rest)) => {
-                postcard::from_bytes(rest).map_err(|_| DecodeError::Invalid("slot state"))?
-            }
+        let invalid = |_| DecodeError::Invalid("slot state");
+        let (mut slot, rest): (Self, _) = match bytes.split_first() {
+            Some((&FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(invalid)?,
             Some((&CORRECTED_FORMAT, rest)) => {
-                let decoded: Result<(TimeCorrection, Self), _> = postcard::from_bytes(rest);
-                let (correction, slot) = decoded.map_err(|_| DecodeError::Invalid("slot state"))?;
-                Self { correction: Some(correction), ..slot }
+                let ((correction, slot), rest): ((TimeCorrection, Self), _) =
+                    postcard::take_from_bytes(rest).map_err(invalid)?;
+                (Self { correction: Some(correction), ..slot }, rest)
             }
             Some((other, _)) => {
                 return Err(DecodeError::Unknown { what: "slot format", value: (*other).into() });
             }
             None => return Err(DecodeError::Truncated("slot format")),
         };
+        if !rest.is_empty() {
+            let all: Vec<Option<i64>> = postcard::from_bytes(rest).map_err(invalid)?;
+            let chunks = slot.partitions.values_mut().flat_map(PartitionState::chunks_mut);
+            chunks.zip(all).for_each(|(chunk, greatest_ms)| chunk.greatest_ms = greatest_ms);
+        }
         slot.count_state_bytes();
         if failpoints::is_enabled(Failpoint::NoDeduplicationInSnapshots) {
             slot.partitions.values_mut().for_each(PartitionState::clear_producers);
@@ -98,6 +108,7 @@ pub(super) mod chunks {
                 first: row.first,
                 end: row.end,
                 timestamp_ms: row.timestamp_ms,
+                greatest_ms: None,
                 bytes: row.bytes,
                 location: ChunkLocation::File(SortedFileId {
                     shard: row.shard,

@@ -1,7 +1,8 @@
 //! Requests that manage topics.
 
 use hcube_api::topics::{
-    CreateTopic, PatchTopic, PurgeTopic, TopicDescription, TopicList, TopicQuery, TopicSummary,
+    CreateTopic, NewTopic, PatchTopic, PurgeTopic, TopicDescription, TopicDetails, TopicList, TopicPatch,
+    TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, media, paths};
 use hcube_core::topic::Name;
@@ -27,6 +28,14 @@ impl Client {
     /// # Errors
     /// `topic-exists` if it exists with other settings; see [`Error`].
     pub async fn create_topic(&self, topic: &Name, settings: &CreateTopic) -> Result<CreatedTopic, Error> {
+        self.create_topic_with(topic, &settings.clone().into()).await
+    }
+
+    /// Like [`Self::create_topic`], with all settings.
+    ///
+    /// # Errors
+    /// Those of [`Self::create_topic`].
+    pub async fn create_topic_with(&self, topic: &Name, settings: &NewTopic) -> Result<CreatedTopic, Error> {
         let request = ApiRequest::new(Method::PUT, paths::topic(topic)).json(settings);
         let response = self.execute(&request).await?;
         Ok(CreatedTopic { topic: response.json()?, is_new: response.status == StatusCode::CREATED })
@@ -37,6 +46,14 @@ impl Client {
     /// # Errors
     /// `unknown-topic`; see [`Error`].
     pub async fn describe_topic(&self, topic: &Name) -> Result<TopicDescription, Error> {
+        Ok(self.topic_details(topic).await?.topic)
+    }
+
+    /// Like [`Self::describe_topic`], with all settings.
+    ///
+    /// # Errors
+    /// Those of [`Self::describe_topic`].
+    pub async fn topic_details(&self, topic: &Name) -> Result<TopicDetails, Error> {
         self.execute(&ApiRequest::get(paths::topic(topic))).await?.json()
     }
 
@@ -46,6 +63,14 @@ impl Client {
     /// # Errors
     /// `unknown-topic`; `invalid-argument` for fewer partitions; see [`Error`].
     pub async fn alter_topic(&self, topic: &Name, patch: &PatchTopic) -> Result<TopicDescription, Error> {
+        Ok(self.alter_topic_with(topic, &(*patch).into()).await?.topic)
+    }
+
+    /// Like [`Self::alter_topic`], with all settings.
+    ///
+    /// # Errors
+    /// Those of [`Self::alter_topic`].
+    pub async fn alter_topic_with(&self, topic: &Name, patch: &TopicPatch) -> Result<TopicDetails, Error> {
         let request = ApiRequest::new(Method::PATCH, paths::topic(topic)).json(patch);
         self.execute(&request.header(CONTENT_TYPE, media::MERGE_PATCH)).await?.json()
     }

@@ -84,10 +84,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the maximum size of key, headers and value of one message. Defaults to 1 MiB. Use the limit that the peers are
-    /// configured with.
+    /// Sets the maximum size of key, headers and value of one message. Defaults to the limit that the topic has when
+    /// the producer is built.
     pub fn message_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.message_bytes_max = bytes;
+        self.config.message_bytes_max = Some(bytes);
         self
     }
 
@@ -96,10 +96,12 @@ impl ProducerBuilder {
     /// # Errors
     /// `unknown-topic`; see [`Error`].
     pub async fn build(self) -> Result<Producer, Error> {
-        let Self { client, topic, name, config } = self;
+        let Self { client, topic, name, mut config } = self;
         // Acknowledgements contain the vertex of the leader. Its address is needed to send batches there directly.
         client.discover_members();
-        let description = client.describe_topic(&topic).await?;
+        let details = client.topic_details(&topic).await?;
+        config.message_bytes_max.get_or_insert(details.message_bytes_limit());
+        let description = details.topic;
         let Some(partitions) = u16::try_from(description.partitions.len()).ok().filter(|count| *count > 0)
         else {
             let reason = format!("the topic {topic} has {} partitions", description.partitions.len());

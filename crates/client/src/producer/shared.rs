@@ -19,7 +19,14 @@ pub(super) struct ProducerConfig {
     pub(super) buffer_bytes: u32,
     pub(super) batches_in_flight: usize,
     pub(super) delivery_timeout: Duration,
-    pub(super) message_bytes_max: usize,
+    /// `None` until the limit of the topic is known.
+    pub(super) message_bytes_max: Option<usize>,
+}
+
+impl ProducerConfig {
+    pub(super) fn message_bytes_limit(&self) -> usize {
+        self.message_bytes_max.unwrap_or(limits::MESSAGE_BYTES_DEFAULT).min(limits::MESSAGE_BYTES_MAX)
+    }
 }
 
 impl Default for ProducerConfig {
@@ -31,7 +38,7 @@ impl Default for ProducerConfig {
             buffer_bytes: 32 << 20,
             batches_in_flight: 64,
             delivery_timeout: Duration::from_secs(60),
-            message_bytes_max: limits::MESSAGE_BYTES_DEFAULT,
+            message_bytes_max: None,
         }
     }
 }

@@ -78,10 +78,7 @@ async fn all_requests_of_groups_succeed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_are_sent_directly_to_the_leader() {
     let cluster = ProxiedHypercube::start(3, 8).await;
-    let mut partition = 0;
-    while cluster.leader(partition).await == 0 {
-        partition += 1;
-    }
+    let partition = cluster.partition_of_another_peer(8).await;
     publish(&cluster, partition, 0..500).await;
     let (client, mut acks) = (cluster.client(&[0]), GroupAcks::default());
     create(&client, GroupOrder::Partition).await;

@@ -94,10 +94,7 @@ async fn without_streams_each_partition_has_one_batch_in_flight() {
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_sent_directly_to_the_leader() {
     let cluster = ProxiedHypercube::start(3, 8).await;
-    let mut partition = 0;
-    while cluster.leader(partition).await == 0 {
-        partition += 1;
-    }
+    let partition = cluster.partition_of_another_peer(8).await;
     let leader = cluster.leader(partition).await;
     let producer = cluster.client(&[0]).producer(&topic()).build().await.unwrap();
     for number in 0..20 {

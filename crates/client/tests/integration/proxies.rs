@@ -196,6 +196,17 @@ impl ProxiedHypercube {
         u16::from_str_radix(route.leader.unwrap().as_str(), 2).unwrap()
     }
 
+    /// One of these partitions that the first peer does not lead. It may lead all of them until the others have started.
+    pub async fn partition_of_another_peer(&self, partitions: u16) -> u16 {
+        for partition in (0..partitions).cycle().take(3_000) {
+            if self.leader(partition).await != 0 {
+                return partition;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("the first peer leads all partitions");
+    }
+
     /// Returns the values stored in a partition.
     pub async fn stored(&self, partition: u16) -> Vec<String> {
         let query = |from, wait_ms| PullQuery {

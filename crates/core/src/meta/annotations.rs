@@ -1,4 +1,4 @@
-//! Annotations of topics: settings that the metadata stores for a protocol, without knowing their meaning.
+//! Annotations of topics: their settings as text. [`super::settings`] reads those that have an effect.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,8 @@ pub(super) fn read_annotations(reader: &mut Reader) -> Result<Annotations, Decod
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Founder, MetaCommand, Topic, genesis};
+    use super::super::command::CommandError;
+    use super::super::{Founder, MetaCommand, StoredSettings, Topic, TopicUpdate, genesis};
     use super::*;
     use crate::ids::{ClusterId, Incarnation, Vertex};
     use crate::limits;
@@ -91,8 +92,7 @@ mod tests {
         MetaCommand::PutTopic { topic, is_new, annotations: [("a".into(), value.into())].into() }
     }
 
-    #[test]
-    fn annotations_begin_and_end_with_their_topic() {
+    fn meta() -> Meta {
         let founder = Founder {
             incarnation: Incarnation(1),
             vertex: Vertex(0),
@@ -100,7 +100,38 @@ mod tests {
             peer_address: "peer:1".into(),
             client_address: "client:1".into(),
         };
-        let mut meta = genesis(ClusterId(1), vec![founder], 1, 1).unwrap();
+        genesis(ClusterId(1), vec![founder], 1, 1).unwrap()
+    }
+
+    #[test]
+    fn an_update_needs_the_current_settings() {
+        let mut meta = meta();
+        meta.apply(put(1, true, "b")).unwrap();
+        let name = "t".parse().unwrap();
+        let before = meta.stored_settings(meta.topic(&name).unwrap());
+        let after = StoredSettings {
+            retention: Retention { age_ms: Some(7), bytes: None },
+            ..StoredSettings::default()
+        };
+        let update =
+            TopicUpdate { name: name.clone(), id: TopicId(1), partitions: 2, before, after: after.clone() };
+        let command = MetaCommand::UpdateTopic(update);
+        // Logs contain these bytes, so they must stay readable.
+        let settings = b"\0\0\x01\0\0\0\x01\0\0\0a\x01\0\0\0b\x01\x07\0\0\0\0\0\0\0\0\0\0\0\0";
+        let bytes = [b"\x09\x01\0\0\0t", &1u128.to_le_bytes()[..], b"\x02\0", settings].concat();
+        assert_eq!(command.encode(), bytes);
+        assert_eq!(MetaCommand::decode(bytes.into()).unwrap(), command);
+        meta.apply(command.clone()).unwrap();
+        let topic = meta.topic(&name).unwrap();
+        assert_eq!((topic.partitions, topic.version), (2, meta.topics_version()));
+        assert_eq!(meta.stored_settings(topic), after);
+        assert_eq!(Meta::decode(meta.encode()).unwrap(), meta);
+        assert_eq!(meta.apply(command), Err(CommandError::Conflict));
+    }
+
+    #[test]
+    fn annotations_begin_and_end_with_their_topic() {
+        let mut meta = meta();
         for (command, is_applied, value) in [
             (put(1, true, "created"), true, "created"),
             (put(1, false, "changed"), true, "changed"),

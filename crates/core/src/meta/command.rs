@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::annotations::{Annotations, encoded_bytes, read_annotations, write_annotations};
 use super::change::{Change, ChangeError, Changed};
-use super::{Meta, Topic};
+use super::{Meta, StoredSettings, Topic, TopicUpdate};
 use crate::access::{AccessChange, AccessTooLarge, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_group::{ConsumerGroup, GroupSettings};
@@ -71,6 +71,8 @@ pub enum MetaCommand {
         /// All annotations of the topic.
         annotations: Annotations,
     },
+    /// Tag 9. Needs [`feature::TOPIC_UPDATES`](crate::feature::TOPIC_UPDATES).
+    UpdateTopic(TopicUpdate),
 }
 
 /// Effect of a successful [`MetaCommand`].
@@ -102,6 +104,9 @@ pub enum CommandError {
     /// The topic was deleted, and this is a delayed retry of the request that created it.
     #[error("the topic was deleted")]
     Deleted,
+    /// The settings of the topic have changed since they were read.
+    #[error("another client has changed the topic at the same time; repeat the change")]
+    Conflict,
     /// The limit of topics is reached.
     #[error(
         "topic limit reached: a hypercube has at most {} topics, whose names and settings take at most {} MiB",
@@ -144,6 +149,7 @@ impl Meta {
             MetaCommand::PutTopic { topic, is_new, annotations } => {
                 self.put_topic(topic, is_new, annotations).map(Effect::Topic)
             }
+            MetaCommand::UpdateTopic(update) => self.update_topic(update).map(Effect::Topic),
             MetaCommand::Change(change) => Ok(Effect::Changed(self.change(change)?)),
             MetaCommand::Access(change) => {
                 Ok(Effect::Access { version: Arc::make_mut(&mut self.access).apply(change)? })
@@ -179,6 +185,27 @@ impl Meta {
             self.epoch += u64::from(self.read_replicas.contains_key(&id));
         }
         self.remove_topic(name);
+        Ok(self.insert_topic(topic))
+    }
+
+    fn update_topic(&mut self, update: TopicUpdate) -> Result<Arc<Topic>, CommandError> {
+        let TopicUpdate { name, id, partitions, before, after } = update;
+        let current = self.existing(&name, id)?.as_ref().clone();
+        if self.stored_settings(&current) != before {
+            return Err(CommandError::Conflict);
+        }
+        let StoredSettings { retention, annotations } = after;
+        // Both steps can be refused, so the second one is checked first.
+        if self.topics_bytes - encoded_bytes(self.annotations(id)) + encoded_bytes(&annotations)
+            > limits::TOPICS_BYTES_MAX
+        {
+            return Err(CommandError::TooMany);
+        }
+        let mut topic = self.alter(&name, id, retention, partitions)?.as_ref().clone();
+        self.annotate(id, annotations);
+        self.topics_version += 1;
+        topic.version = self.topics_version;
+        self.remove_topic(&name);
         Ok(self.insert_topic(topic))
     }
 
@@ -351,6 +378,10 @@ impl MetaCommand {
                 out.flag(*is_new);
                 write_annotations(&mut out, annotations);
             }
+            Self::UpdateTopic(update) => {
+                out.u8(9);
+                update.write(&mut out);
+            }
         }
         out.into()
     }
@@ -388,6 +419,7 @@ impl MetaCommand {
                 is_new: reader.flag("new topic")?,
                 annotations: read_annotations(&mut reader)?,
             },
+            9 => Self::UpdateTopic(TopicUpdate::read(&mut reader)?),
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };
         reader.finish()?;

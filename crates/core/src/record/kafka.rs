@@ -8,19 +8,24 @@
 //! 17  u32  CRC-32C of everything behind it  51  i16  producer epoch
 //! 21  i16  attributes                       53  i32  sequence number of the first record
 //!                                           57  i32  number of records
-//! 61  records, perhaps compressed, each:
-//!       length, i8 attributes, timestamp delta, offset delta, key, value, headers
+//! 61  records, perhaps compressed, see `records`
 //! ```
 //!
-//! Numbers of the batch are big-endian. Those of records are zigzag varints, and the length -1 stands for null.
+//! Numbers are big-endian. The base offset is stored beside a batch. In its field, a stored batch has its [`TimeSource`].
+
+mod records;
+
+use std::ops::RangeInclusive;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-#[cfg(feature = "compression")]
-use super::compression::{DecompressError, decompress};
-use super::{BatchSummary, NULL_VALUE, NULL_VALUE_HEADER, RECORD_BYTES_MIN, Record};
+pub(super) use self::records::RecordReader;
+use self::records::{RecordOutline, read_deltas, skip_bytes, write_record, write_renumbered};
+use super::Record;
 use crate::codec::DecodeError;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, HEADERS_MAX};
+use crate::limits::{
+    BATCH_BYTES_MAX, BATCH_RECORDS_MAX, DECOMPRESSED_BYTES_MAX, MESSAGE_BYTES_MAX, OLD_HEADERS_MAX,
+};
 
 /// Size of a batch before its records.
 pub(super) const HEADER_BYTES: usize = 61;
@@ -31,7 +36,13 @@ const UNCOUNTED_BYTES: usize = 12;
 const VERSION_AT: usize = 16;
 const CRC_AT: usize = 17;
 const CHECKED_FROM: usize = 21;
+const LAST_OFFSET_DELTA_AT: usize = 23;
+const BASE_TIMESTAMP_AT: usize = 27;
 const GREATEST_TIMESTAMP_AT: usize = 35;
+const SEQUENCE_AT: usize = 53;
+const COUNT_AT: usize = 57;
+/// The timestamp of a record without one.
+pub const NO_TIMESTAMP: i64 = -1;
 const VERSION: u8 = 2;
 
 /// The codec of the records.
@@ -40,6 +51,17 @@ const COMPRESSION: u16 = 0b111;
 const LOG_APPEND_TIME: u16 = 1 << 3;
 const TRANSACTIONAL: u16 = 1 << 4;
 const CONTROL: u16 = 1 << 5;
+
+/// Where the timestamps of a stored batch come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeSource {
+    /// Older peers have stored the batch. The setting of its topic decides, and its greatest timestamp may be wrong.
+    Unknown = 0,
+    /// Each record has the time of its producer. The greatest one is verified, because some producers leave it out.
+    Producer = 1,
+    /// All records have the time at which the leader received them.
+    Leader = 2,
+}
 
 /// Why a batch of a Kafka client is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +76,10 @@ pub enum KafkaBatchError {
     #[error("the batch has an old format; use a client for Kafka 0.11 or later")]
     OldFormat,
     /// The batch is too large, perhaps only after decompression.
-    #[error("the batch exceeds the limit of {BATCH_BYTES_MAX} bytes or {BATCH_RECORDS_MAX} records")]
+    #[error(
+        "the batch is too large: it may have {MESSAGE_BYTES_MAX} bytes, and after decompression as many in each message and \
+         {DECOMPRESSED_BYTES_MAX} in all (a quarter of that with snappy)"
+    )]
     TooLarge,
     /// The codec is unknown, or this program was built without decompression.
     #[error("the compression is not supported")]
@@ -62,17 +87,6 @@ pub enum KafkaBatchError {
     /// The batch belongs to a transaction.
     #[error("transactions are not supported")]
     Transactional,
-}
-
-#[cfg(feature = "compression")]
-impl From<DecompressError> for KafkaBatchError {
-    fn from(error: DecompressError) -> Self {
-        match error {
-            DecompressError::Corrupt => Self::Corrupt,
-            DecompressError::TooLarge => Self::TooLarge,
-            DecompressError::UnknownCodec => Self::UnknownCompression,
-        }
-    }
 }
 
 /// A batch as a producer sent it, with a valid header, length and checksum.
@@ -85,6 +99,8 @@ pub struct KafkaBatch {
     pub producer_epoch: i16,
     /// Sequence number of the first record.
     pub sequence: i32,
+    /// Which timestamps consumers will see. Those of the producer, unless it is changed.
+    pub time_source: TimeSource,
     records: u32,
 }
 
@@ -97,7 +113,7 @@ impl KafkaBatch {
         if bytes.get(VERSION_AT).is_some_and(|version| *version < VERSION) {
             return Err(KafkaBatchError::OldFormat);
         }
-        if bytes.len() > BATCH_BYTES_MAX {
+        if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(KafkaBatchError::TooLarge);
         }
         if bytes.len() < HEADER_BYTES || bytes[VERSION_AT] != VERSION {
@@ -126,10 +142,7 @@ impl KafkaBatch {
             return Err(KafkaBatchError::Transactional);
         }
         let records = u32::try_from(count).map_err(|_| KafkaBatchError::Corrupt)?;
-        if records > BATCH_RECORDS_MAX {
-            return Err(KafkaBatchError::TooLarge);
-        }
-        Ok(Self { bytes, producer_id, producer_epoch, sequence, records })
+        Ok(Self { bytes, producer_id, producer_epoch, sequence, time_source: TimeSource::Producer, records })
     }
 
     /// Whether the records are compressed.
@@ -154,46 +167,175 @@ impl KafkaBatch {
         &self.bytes
     }
 
-    /// Checks that all records can be decoded, without an allocation for each.
-    pub(super) fn check_records(&self) -> Result<CheckedRecords, KafkaBatchError> {
-        let payload = payload(&self.bytes)?;
-        let mut checked = CheckedRecords { is_consecutive: true, ..CheckedRecords::default() };
-        let mut rest = &payload[..];
+    /// Checks that all records can be decoded, and have at most `limit` bytes after decompression.
+    pub(super) fn check_records(&self, limit: usize) -> Result<CheckedRecords, KafkaBatchError> {
+        let mut reader = RecordReader::new(codec(&self.bytes), self.bytes.slice(HEADER_BYTES..), limit)?;
+        let mut checked = CheckedRecords::new();
+        let timestamp_of = timestamp_of(&self.bytes);
         for offset_delta in 0..self.records {
-            let record = skip_record(&mut rest)?;
-            let summary = &mut checked.summary;
-            summary.payload_bytes_max = summary.payload_bytes_max.max(record.payload_bytes);
-            summary.has_headers |= record.headers > 0;
-            checked.plain_bytes += RECORD_BYTES_MIN + record.payload_bytes + 8 * record.headers;
+            let record = RecordOutline::of(reader.next_body()?)?;
             checked.is_consecutive &= record.offset_delta == i64::from(offset_delta);
+            checked.add(&record, timestamp_of(record.timestamp_delta));
         }
-        if rest.is_empty() { Ok(checked) } else { Err(DecodeError::Trailing(rest.len()).into()) }
+        reader.finish()?;
+        if checked.payload_bytes_max > MESSAGE_BYTES_MAX {
+            Err(KafkaBatchError::TooLarge)
+        } else {
+            Ok(checked)
+        }
     }
 }
 
 /// What is known about the records of a batch that was checked.
-#[derive(Debug, Default)]
-pub(super) struct CheckedRecords {
-    pub summary: BatchSummary,
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckedRecords {
+    /// Largest [`Record::payload_bytes`].
+    pub payload_bytes_max: usize,
+    /// Whether all records have a key.
+    pub have_keys: bool,
+    /// Whether peers below [`feature::LARGE_BATCHES`](crate::feature::LARGE_BATCHES) can decode all headers.
+    pub have_simple_headers: bool,
+    least_ms: i64,
+    greatest_ms: i64,
+    pub(super) count: u32,
     /// Size of the records in hcube's own format.
-    pub plain_bytes: usize,
+    pub(super) plain_bytes: usize,
     /// Whether the records have the offsets that consumers expect.
-    pub is_consecutive: bool,
+    pub(super) is_consecutive: bool,
+}
+
+impl CheckedRecords {
+    fn new() -> Self {
+        Self {
+            payload_bytes_max: 0,
+            have_keys: true,
+            have_simple_headers: true,
+            least_ms: i64::MAX,
+            greatest_ms: NO_TIMESTAMP,
+            count: 0,
+            plain_bytes: 0,
+            is_consecutive: true,
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, record: &RecordOutline, timestamp_ms: i64) {
+        self.payload_bytes_max = self.payload_bytes_max.max(record.payload_bytes);
+        self.have_keys &= record.has_key;
+        self.have_simple_headers &= record.headers <= OLD_HEADERS_MAX && !record.has_binary_name;
+        if timestamp_ms != NO_TIMESTAMP {
+            self.least_ms = self.least_ms.min(timestamp_ms);
+            self.greatest_ms = self.greatest_ms.max(timestamp_ms);
+        }
+        self.count += 1;
+        self.plain_bytes += record.plain_bytes();
+    }
+
+    /// The least and the greatest timestamp in milliseconds since 1970. `None` if no record has one.
+    #[must_use]
+    pub fn timestamps_ms(&self) -> Option<RangeInclusive<i64>> {
+        (self.least_ms <= self.greatest_ms).then_some(self.least_ms..=self.greatest_ms)
+    }
+}
+
+fn field_i64(batch: &[u8], at: usize) -> i64 {
+    (&batch[at..]).get_i64()
+}
+
+fn attributes(batch: &[u8]) -> u16 {
+    (&batch[CHECKED_FROM..]).get_u16()
+}
+
+/// A function from the timestamp delta of a record to the timestamp that consumers see.
+fn timestamp_of(batch: &[u8]) -> impl Fn(i64) -> i64 + use<> {
+    let common_ms = (attributes(batch) & LOG_APPEND_TIME != 0).then(|| greatest_timestamp_ms(batch));
+    let base_ms = field_i64(batch, BASE_TIMESTAMP_AT);
+    move |delta| common_ms.unwrap_or(base_ms.wrapping_add(delta))
+}
+
+pub(super) fn time_source(stored: &[u8]) -> TimeSource {
+    match field_i64(stored, 0) {
+        1 => TimeSource::Producer,
+        2 => TimeSource::Leader,
+        _ => TimeSource::Unknown,
+    }
+}
+
+/// The greatest timestamp according to the header.
+pub(super) fn greatest_timestamp_ms(batch: &[u8]) -> i64 {
+    field_i64(batch, GREATEST_TIMESTAMP_AT)
+}
+
+/// The timestamps of a stored batch with this many records. Ignore all items after an error.
+pub(super) fn timestamps_ms(
+    batch: &Bytes,
+    count: u32,
+) -> Result<impl Iterator<Item = Result<i64, KafkaBatchError>> + use<>, KafkaBatchError> {
+    let mut reader = records_from(batch, 0)?;
+    let timestamp_of = timestamp_of(batch);
+    Ok((0..count).map(move |_| Ok(timestamp_of(read_deltas(&mut reader.next_body()?)?.0))))
+}
+
+/// The records of a stored batch, without the first ones.
+pub(super) fn records_from(batch: &Bytes, first: u32) -> Result<RecordReader, KafkaBatchError> {
+    let mut reader = RecordReader::new(codec(batch), batch.slice(HEADER_BYTES..), DECOMPRESSED_BYTES_MAX)?;
+    for _ in 0..first {
+        reader.next_body()?;
+    }
+    Ok(reader)
+}
+
+/// Appends a checked batch in the form in which it is stored.
+pub(super) fn store(out: &mut Vec<u8>, sent: &KafkaBatch, checked: &CheckedRecords) {
+    let begin = out.len();
+    place(out, sent.time_source as u64, &sent.bytes);
+    if greatest_timestamp_ms(&sent.bytes) != checked.greatest_ms {
+        out[begin + GREATEST_TIMESTAMP_AT..][..8].copy_from_slice(&checked.greatest_ms.to_be_bytes());
+        set_checksum(&mut out[begin..]);
+    }
+}
+
+/// Appends a stored batch with some records of another one, uncompressed and numbered from 0. It ends before it would become
+/// [large](super::Batch::is_large), but has at least one record.
+pub(super) fn store_part(
+    out: &mut Vec<u8>,
+    batch: &Bytes,
+    records: std::ops::Range<u32>,
+    time_source: TimeSource,
+) -> Result<CheckedRecords, KafkaBatchError> {
+    let begin = out.len();
+    place(out, time_source as u64, &batch[..HEADER_BYTES]);
+    let mut reader = records_from(batch, records.start)?;
+    let timestamp_of = timestamp_of(batch);
+    let mut part = CheckedRecords::new();
+    let mut start = Vec::new();
+    while part.count < (records.end - records.start).min(BATCH_RECORDS_MAX) {
+        let body = reader.next_body()?;
+        let record = RecordOutline::of(body)?;
+        // The length and the offset of the record need at most 16 more bytes.
+        let bytes = (out.len() + body.len() + 16).max(begin + part.plain_bytes + record.plain_bytes());
+        if bytes > BATCH_BYTES_MAX && part.count > 0 {
+            break;
+        }
+        write_renumbered(out, &mut start, part.count.into(), body)?;
+        part.add(&record, timestamp_of(record.timestamp_delta));
+    }
+    let header = &mut out[begin..];
+    let sequence = u64::try_from((&batch[SEQUENCE_AT..]).get_i32());
+    let sequence =
+        sequence.ok().and_then(|first| i32::try_from((first + u64::from(records.start)) % SEQUENCES).ok());
+    (&mut header[CHECKED_FROM..]).put_u16(attributes(batch) & !COMPRESSION);
+    (&mut header[LAST_OFFSET_DELTA_AT..]).put_u32(part.count - 1);
+    (&mut header[GREATEST_TIMESTAMP_AT..]).put_i64(part.greatest_ms);
+    (&mut header[SEQUENCE_AT..]).put_i32(sequence.unwrap_or(-1));
+    (&mut header[COUNT_AT..]).put_u32(part.count);
+    seal(header);
+    Ok(part)
 }
 
 fn codec(batch: &[u8]) -> u16 {
-    u16::from_be_bytes([batch[CHECKED_FROM], batch[CHECKED_FROM + 1]]) & COMPRESSION
-}
-
-/// The records of a batch, decompressed.
-pub(super) fn payload(batch: &Bytes) -> Result<Bytes, KafkaBatchError> {
-    match codec(batch) {
-        0 => Ok(batch.slice(HEADER_BYTES..)),
-        #[cfg(feature = "compression")]
-        codec => Ok(decompress(codec, &batch[HEADER_BYTES..], BATCH_BYTES_MAX)?.into()),
-        #[cfg(not(feature = "compression"))]
-        _ => Err(KafkaBatchError::UnknownCompression),
-    }
+    attributes(batch) & COMPRESSION
 }
 
 /// The position after the record that begins at `at`, in bytes with a batch at `batch`. Compressed records, and those with a
@@ -204,130 +346,6 @@ pub(super) fn end_of_record(bytes: &[u8], batch: usize, at: usize) -> usize {
         return bytes.len();
     }
     bytes.len() - rest.len()
-}
-
-/// Skips a record.
-pub(super) fn skip(payload: &mut Bytes) -> Result<(), DecodeError> {
-    read_bytes(payload, "record").map(drop)
-}
-
-/// What [`KafkaBatch::check_records`] needs to know about a record.
-struct SkippedRecord {
-    offset_delta: i64,
-    payload_bytes: usize,
-    headers: usize,
-}
-
-/// Skips a record after the same checks as in [`read_record`].
-fn skip_record(rest: &mut &[u8]) -> Result<SkippedRecord, DecodeError> {
-    let mut body = skip_bytes(rest, "record")?.ok_or(DecodeError::Invalid("record length"))?;
-    let offset_delta = read_start(&mut body)?;
-    let key = skip_bytes(&mut body, "key")?.unwrap_or_default();
-    let value = skip_bytes(&mut body, "value")?;
-    let count = read_headers_count(&mut body, value.is_none())?;
-    let headers = count + usize::from(value.is_none());
-    let value_bytes = value.map_or(NULL_VALUE_HEADER.len() + NULL_VALUE.len(), <[u8]>::len);
-    let mut payload_bytes = key.len() + value_bytes;
-    for _ in 0..count {
-        let name = skip_bytes(&mut body, "header name")?.ok_or(DecodeError::Invalid("header name"))?;
-        std::str::from_utf8(name).map_err(|_| DecodeError::Invalid("header name"))?;
-        payload_bytes += name.len() + skip_bytes(&mut body, "header value")?.unwrap_or_default().len();
-    }
-    if body.is_empty() {
-        Ok(SkippedRecord { offset_delta, payload_bytes, headers })
-    } else {
-        Err(DecodeError::Trailing(body.len()))
-    }
-}
-
-/// Reads the next record. It shares memory with the payload. A null value becomes an empty one with [`NULL_VALUE_HEADER`].
-pub(super) fn read_record(payload: &mut Bytes) -> Result<Record, DecodeError> {
-    let mut body = read_bytes(payload, "record")?.ok_or(DecodeError::Invalid("record length"))?;
-    let _offset_delta = read_start(&mut body)?;
-    let key = read_bytes(&mut body, "key")?;
-    let value = read_bytes(&mut body, "value")?;
-    let count = read_headers_count(&mut body, value.is_none())?;
-    let mut headers = Vec::with_capacity(count + usize::from(value.is_none()));
-    for _ in 0..count {
-        let name = read_bytes(&mut body, "header name")?.ok_or(DecodeError::Invalid("header name"))?;
-        let name = std::str::from_utf8(&name).map_err(|_| DecodeError::Invalid("header name"))?.to_owned();
-        headers.push((name, read_bytes(&mut body, "header value")?.unwrap_or_default()));
-    }
-    if !body.is_empty() {
-        return Err(DecodeError::Trailing(body.len()));
-    }
-    if value.is_none() {
-        headers.push((NULL_VALUE_HEADER.to_owned(), Bytes::from_static(NULL_VALUE)));
-    }
-    Ok(Record { key, headers, value: value.unwrap_or_default() })
-}
-
-/// Reads the attributes, which no version uses yet, and both deltas. Returns the one of the offset.
-fn read_start(body: &mut impl bytes::Buf) -> Result<i64, DecodeError> {
-    let _attributes = body.try_get_u8().map_err(|_| DecodeError::Truncated("attributes"))?;
-    let _timestamp_delta = read_varint(body)?;
-    read_varint(body)
-}
-
-/// Reads the number of headers. A null value takes the place of one.
-fn read_headers_count(body: &mut impl bytes::Buf, has_null_value: bool) -> Result<usize, DecodeError> {
-    let count = usize::try_from(read_varint(body)?).ok();
-    count
-        .filter(|count| *count <= HEADERS_MAX - usize::from(has_null_value))
-        .ok_or(DecodeError::Invalid("number of headers (the limit is 64)"))
-}
-
-/// Reads bytes with their length before them. `None` for null.
-fn read_bytes(from: &mut Bytes, what: &'static str) -> Result<Option<Bytes>, DecodeError> {
-    let length = read_length(from, what)?;
-    Ok(length.map(|length| from.split_to(length)))
-}
-
-fn skip_bytes<'b>(from: &mut &'b [u8], what: &'static str) -> Result<Option<&'b [u8]>, DecodeError> {
-    let length = read_length(from, what)?;
-    Ok(length.map(|length| from.split_off(..length).unwrap_or_default()))
-}
-
-/// Reads a length that is not larger than the rest. `None` for null.
-fn read_length(from: &mut impl bytes::Buf, what: &'static str) -> Result<Option<usize>, DecodeError> {
-    match read_varint(from)? {
-        -1 => Ok(None),
-        length => {
-            let length = usize::try_from(length).ok().filter(|length| *length <= from.remaining());
-            length.map(Some).ok_or(DecodeError::Truncated(what))
-        }
-    }
-}
-
-fn read_varint(from: &mut impl bytes::Buf) -> Result<i64, DecodeError> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = from.try_get_u8().map_err(|_| DecodeError::Truncated("number"))?;
-        value |= u64::from(byte & 0x7F) << shift;
-        if byte & 0x80 == 0 {
-            return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
-    Err(DecodeError::Invalid("number"))
-}
-
-fn write_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = (value << 1 ^ value >> 63).cast_unsigned();
-    while rest > 0x7F {
-        out.push(rest.to_le_bytes()[0] | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest.to_le_bytes()[0]);
-}
-
-fn write_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    match bytes {
-        Some(bytes) => {
-            write_varint(out, bytes.len().cast_signed() as i64);
-            out.extend_from_slice(bytes);
-        }
-        None => write_varint(out, -1),
-    }
 }
 
 /// Appends records as a batch without a producer. All of them get the time at which the leader received them.
@@ -350,24 +368,16 @@ pub fn encode(out: &mut Vec<u8>, base_offset: u64, timestamp_ms: u64, records: &
     out.put_i32(count);
     let mut body = Vec::new();
     for (offset_delta, record) in (0..).zip(records) {
-        body.clear();
-        body.push(0);
-        write_varint(&mut body, 0);
-        write_varint(&mut body, offset_delta);
-        write_bytes(&mut body, record.key.as_deref());
-        let has_value = !record.has_null_value();
-        write_bytes(&mut body, has_value.then_some(&record.value[..]));
-        let headers = record.headers.iter().filter(|(name, _)| has_value || name != NULL_VALUE_HEADER);
-        write_varint(&mut body, headers.clone().count().cast_signed() as i64);
-        for (name, value) in headers {
-            write_bytes(&mut body, Some(name.as_bytes()));
-            write_bytes(&mut body, Some(value));
-        }
-        write_bytes(out, Some(&body));
+        write_record(out, &mut body, offset_delta, record);
     }
-    let length = i32::try_from(out.len() - begin - UNCOUNTED_BYTES).unwrap_or(i32::MAX);
-    out[begin + 8..begin + UNCOUNTED_BYTES].copy_from_slice(&length.to_be_bytes());
-    set_checksum(&mut out[begin..]);
+    seal(&mut out[begin..]);
+}
+
+/// Sets length and checksum.
+fn seal(batch: &mut [u8]) {
+    let length = i32::try_from(batch.len() - UNCOUNTED_BYTES).unwrap_or(i32::MAX);
+    batch[8..UNCOUNTED_BYTES].copy_from_slice(&length.to_be_bytes());
+    set_checksum(batch);
 }
 
 /// Gives all records of an encoded batch the time at which the leader received them, in milliseconds since 1970.

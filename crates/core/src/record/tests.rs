@@ -71,6 +71,13 @@ proptest! {
 #[test]
 fn empty_and_oversized_batches_are_refused() {
     assert_eq!(Batch::build(BatchProducer::default(), &[]), Err(BatchError::Count(0)));
-    let big = Record { value: vec![0; limits::BATCH_BYTES_MAX].into(), ..Record::default() };
-    assert!(matches!(Batch::build(BatchProducer::default(), &[big]), Err(BatchError::TooLarge(_))));
+    let build = |sizes: &[usize]| {
+        let records: Vec<Record> =
+            sizes.iter().map(|size| Record { value: vec![0; *size].into(), ..Record::default() }).collect();
+        Batch::build(BatchProducer::default(), &records)
+    };
+    assert!(build(&[limits::MESSAGE_BYTES_MAX]).unwrap().is_large());
+    for sizes in [&[limits::LARGE_BATCH_BYTES_MAX][..], &[limits::BATCH_BYTES_MAX, 1]] {
+        assert!(matches!(build(sizes), Err(BatchError::TooLarge(_))));
+    }
 }

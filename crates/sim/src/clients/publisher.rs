@@ -78,13 +78,23 @@ pub(super) fn encode(
     is_kafka: bool,
     feature_level: u32,
 ) -> Batch {
-    if !is_kafka {
-        return Batch::build(producer, records).expect("small batches are valid");
+    if is_kafka {
+        encode_kafka(producer, records, 0, feature_level)
+    } else {
+        Batch::build(producer, records).expect("small batches are valid")
     }
+}
+
+pub(super) fn encode_kafka(
+    producer: BatchProducer,
+    records: &[Record],
+    timestamp_ms: u64,
+    feature_level: u32,
+) -> Batch {
     let mut sent = Vec::new();
-    kafka::encode(&mut sent, 0, 0, records);
+    kafka::encode(&mut sent, 0, timestamp_ms, records);
     let sent = KafkaBatch::parse(sent.into()).expect("small batches are valid");
-    let (batch, _) = Batch::from_kafka(producer, &sent).expect("small batches are valid");
+    let (batch, _) = Batch::from_kafka(producer, &sent, 0).expect("small batches are valid");
     batch.for_level(feature_level).expect("small batches are valid")
 }
 

@@ -104,7 +104,7 @@ impl SinglePeer {
 
     /// Sends a request and waits for the response.
     pub fn request(&mut self, request: Request) -> Result<Answer, Error> {
-        self.event(Event::Request { id: RequestId(1), request, timeout_ms: 1000 });
+        self.event(Event::Request { id: RequestId(1), request, timeout_ms: 1000, connection: None });
         for _ in 0..20 {
             if let Some(answer) = self.answers.pop() {
                 return answer;

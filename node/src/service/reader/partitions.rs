@@ -10,7 +10,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use hcube_api::Problem;
 use hcube_api::messages::{Start, unknown_partition};
 use hcube_broker::request::StartPosition;
-use hcube_core::meta::Topic;
+use hcube_core::limits::MESSAGE_BYTES_DEFAULT;
+use hcube_core::meta::{Topic, TypedSettings};
 
 use super::{ReadLimits, TopicChunk, TopicReader};
 use crate::service::broker::BrokerClient;
@@ -19,6 +20,11 @@ use crate::service::broker::BrokerClient;
 pub(crate) const CONCURRENCY: usize = 16;
 /// Each partition is read for at least this many bytes, because smaller reads are not cheaper.
 const SHARE_BYTES_MIN: u32 = 16 << 10;
+
+/// How many partitions of a topic to read concurrently. Each read returns at least one message, however large.
+pub(crate) fn read_concurrency(settings: &TypedSettings) -> usize {
+    (CONCURRENCY * MESSAGE_BYTES_DEFAULT / settings.message_bytes_limit().max(1)).clamp(1, CONCURRENCY)
+}
 
 /// Where reading starts in a partition.
 pub(crate) fn start_position(start: &Start, partition: u16) -> StartPosition {
@@ -110,7 +116,8 @@ async fn read_available(
         }
     });
     let reads: Vec<_> = reads.collect();
-    let results: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).collect().await;
+    let concurrency = read_concurrency(&reader.broker.handle.meta().typed_settings(reader.topic.id));
+    let results: Vec<_> = stream::iter(reads).buffered(concurrency).collect().await;
     let mut chunks = results.into_iter().collect::<Result<Vec<_>, _>>()?;
     let read_bytes = u32::try_from(read_bytes.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
     let mut left = limits.bytes.saturating_sub(read_bytes);

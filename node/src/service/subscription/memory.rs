@@ -49,7 +49,7 @@ impl SubscriptionMemory {
             return Ok(None);
         }
         let mut memory = self.budget.reserve(&self.connection);
-        memory.grow(ENCODED_FACTOR * bytes)?;
+        memory.grow_for_messages(ENCODED_FACTOR * bytes)?;
         Ok(Some(Arc::new(memory.waiting_for_client())))
     }
 }

@@ -2,9 +2,10 @@
 
 use proptest::prelude::*;
 
-use super::super::{Batch, BatchError, BatchProducer, plain_bytes};
+use super::super::{Batch, BatchError, BatchProducer, NULL_VALUE, NULL_VALUE_HEADER, plain_bytes};
 use super::*;
 use crate::ids::ProducerId;
+use crate::limits::HEADERS_MAX;
 
 const PRODUCER: BatchProducer = BatchProducer { id: ProducerId(7), epoch: 3, sequence: 11 };
 
@@ -26,27 +27,25 @@ fn encoded(records: &[Record]) -> Vec<u8> {
 
 /// Corrects length and checksum after a change.
 fn sealed(mut batch: Vec<u8>) -> Bytes {
-    let length = u32::try_from(batch.len() - UNCOUNTED_BYTES).unwrap();
-    batch[8..UNCOUNTED_BYTES].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
-    batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
+    seal(&mut batch);
     batch.into()
 }
 
 /// The batch as a peer stores it.
 fn store(sent: Bytes) -> Result<Batch, BatchError> {
-    Batch::from_kafka(PRODUCER, &KafkaBatch::parse(sent)?).map(|(batch, _)| batch)
+    Batch::from_kafka(PRODUCER, &KafkaBatch::parse(sent)?, DECOMPRESSED_BYTES_MAX).map(|(batch, _)| batch)
 }
 
 fn check_stored(sent: &Bytes, records: &[Record]) -> Result<(), TestCaseError> {
-    let (stored, summary) = Batch::from_kafka(PRODUCER, &KafkaBatch::parse(sent.clone()).unwrap()).unwrap();
+    let (stored, summary) =
+        Batch::from_kafka(PRODUCER, &KafkaBatch::parse(sent.clone()).unwrap(), BATCH_BYTES_MAX).unwrap();
     let stored = Batch::parse(stored.bytes().clone()).unwrap();
     prop_assert!(stored.is_kafka());
     prop_assert_eq!(stored.producer(), PRODUCER);
     prop_assert_eq!(stored.records_count() as usize, records.len());
     prop_assert_eq!(&stored.records().unwrap(), records);
     prop_assert_eq!(Some(summary.payload_bytes_max), records.iter().map(Record::payload_bytes).max());
-    prop_assert_eq!(summary.has_headers, records.iter().any(|record| !record.headers.is_empty()));
+    prop_assert_eq!(summary.have_keys, records.iter().all(|record| record.key.is_some()));
     // What clients of hcube receive.
     let plain = stored.plain().unwrap();
     prop_assert_eq!(&plain, &Batch::build(PRODUCER, records).unwrap());
@@ -63,6 +62,7 @@ fn check_stored(sent: &Bytes, records: &[Record]) -> Result<(), TestCaseError> {
     let half = u32::try_from(records.len() / 2).unwrap();
     let rest = stored.slice(half..u32::MAX).unwrap();
     prop_assert_eq!(&rest.records().unwrap(), &records[half as usize..]);
+    prop_assert_eq!(&stored.part(half).unwrap().records().unwrap(), &records[half as usize..]);
     let from: Result<Vec<Record>, BatchError> = stored.records_from(half).collect();
     prop_assert_eq!(&from.unwrap(), &records[half as usize..]);
     let parts: Vec<Record> =
@@ -111,7 +111,7 @@ proptest! {
         let stored = Batch::with_header(super::super::KAFKA_MAGIC, stored, count.max(1).into(), PRODUCER);
         let is_valid = store(sent).is_ok();
         prop_assert!(!is_valid || stored.records().is_ok());
-        let _ = (stored.records_within(50), stored.slice(1..2), stored.records_from(2).last());
+        let _ = (stored.records_within(50), stored.slice(1..2), stored.part(1), stored.find_timestamp(0, 5), stored.records_from(2).last());
     }
 }
 
@@ -154,7 +154,7 @@ fn records_with_wrong_offsets_are_stored_again() {
     assert_eq!(sent[at], 2);
     sent[at] = 0;
     let stored = store(sealed(sent)).unwrap();
-    assert_eq!(stored, Batch::build(PRODUCER, &records).unwrap());
+    assert_eq!(stored, store(encoded(&records).into()).unwrap());
 }
 
 #[test]
@@ -169,13 +169,64 @@ fn sequence_numbers_wrap_around() {
 #[test]
 fn the_format_stays_the_same() {
     let record = Record { key: Some("k".into()), headers: vec![("h".into(), "x".into())], value: "v".into() };
-    let hex: String =
-        store(encoded(&[record]).into()).unwrap().bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(
-        hex,
-        "484342027a000000209700b901000000070000000000000000000000000000000b00000000000000030000004800000000000000000000000000003eff\
-         ffffff02b4fe9b0a00080000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000118000000026b02760202680278"
-    );
+    let hex = "484342027a000000209700b901000000070000000000000000000000000000000b00000000000000030000004800000000000000000000000000003eff\
+         ffffff02b4fe9b0a00080000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000118000000026b02760202680278";
+    let byte = |at: usize| u8::from_str_radix(&hex[2 * at..][..2], 16).unwrap();
+    let mut released: Vec<u8> = (0..hex.len() / 2).map(byte).collect();
+    let old = Batch::parse(released.clone().into()).unwrap();
+    assert_eq!(old.records().unwrap(), std::slice::from_ref(&record));
+    assert_eq!(super::super::greatest_timestamp_ms(old.bytes(), 5), None);
+    assert_eq!(old.greatest_timestamp_ms(5), Ok(1_000));
+    // Behind the checksum, only the source of the timestamps differs.
+    released[super::super::HEADER_BYTES + 7] = 1;
+    assert_eq!(store(encoded(&[record]).into()).unwrap().bytes()[12..], released[12..]);
+}
+
+/// A batch whose records have these timestamps, the key "k", and a null header. The greatest timestamp is left out.
+fn with_times(timestamps_ms: &[u8]) -> Vec<u8> {
+    let mut out = encoded(&vec![Record::default(); timestamps_ms.len()]);
+    out.truncate(HEADER_BYTES);
+    out[CHECKED_FROM + 1] = 0;
+    out[BASE_TIMESTAMP_AT..][..8].fill(0);
+    out[GREATEST_TIMESTAMP_AT..][..8].fill(0xFF);
+    for (index, timestamp_ms) in (0..).zip(timestamps_ms) {
+        out.extend_from_slice(&[20, 0, 2 * timestamp_ms, 2 * index, 2, b'k', 0, 2, 2, b'h', 1]);
+    }
+    out
+}
+
+#[test]
+fn the_first_record_from_a_time_is_found() {
+    let stored = store(sealed(with_times(&[30, 10, 50, 50, 40]))).unwrap();
+    assert_eq!(super::super::greatest_timestamp_ms(stored.bytes(), 7), Some(50));
+    let found = [0, 30, 31, 50, 51].map(|from_ms| stored.find_timestamp(7, from_ms).unwrap());
+    assert_eq!(found, [Some((0, 30)), Some((0, 30)), Some((2, 50)), Some((2, 50)), None]);
+    let plain = stored.plain().unwrap();
+    assert_eq!([7, 8].map(|from_ms| plain.find_timestamp(7, from_ms).unwrap()), [Some((0, 7)), None]);
+}
+
+#[test]
+fn a_part_is_the_batch_that_its_records_would_have_been() {
+    let for_consumers = |batch: Batch| {
+        let mut out = Vec::new();
+        batch.write_kafka(&mut out, 9, 7).unwrap();
+        out
+    };
+    let part = store(sealed(with_times(&[60, 10, 50, 40]))).unwrap().part(2).unwrap();
+    let part = for_consumers(part);
+    assert_eq!(part, for_consumers(store(sealed(with_times(&[50, 40]))).unwrap()));
+    assert!(KafkaBatch::parse(part.into()).is_ok());
+}
+
+#[test]
+fn names_of_headers_are_any_bytes() {
+    let mut sent = with_times(&[1]);
+    sent[HEADER_BYTES + 9] = 0xFF;
+    let (stored, checked) =
+        Batch::from_kafka(PRODUCER, &KafkaBatch::parse(sealed(sent)).unwrap(), 0).unwrap();
+    assert!(!checked.have_simple_headers);
+    assert_eq!(stored.records().unwrap()[0].headers[0].0, "\u{FFFD}");
+    assert_eq!(plain_bytes(stored.bytes()), stored.plain().unwrap().bytes().len());
 }
 
 #[cfg(feature = "compression")]
@@ -238,27 +289,36 @@ mod compression {
 
     #[test]
     fn small_batches_that_become_huge_are_refused() {
-        // The records of this batch are invalid, but it is refused before they are decoded.
-        let mut batch = encoded(&[Record::default()]);
-        batch.truncate(HEADER_BYTES);
-        batch.resize(HEADER_BYTES + BATCH_BYTES_MAX + 1, 0);
+        let many = encoded(&vec![Record { value: vec![0; 1000].into(), ..Record::default() }; 300]);
+        // A record that only claims its length.
+        let one =
+            [&encoded(&[Record::default()])[..HEADER_BYTES], b"\x80\x80\x80\x20", &[0; 300_000]].concat();
         for codec in 1..5 {
-            let small = compressed(codec, &batch);
             let name = CODECS[usize::from(codec)];
-            assert!(small.len() < BATCH_BYTES_MAX / 15, "{name}");
-            assert_eq!(store(small), Err(BatchError::Kafka(KafkaBatchError::TooLarge)), "{name}");
+            for (batch, limit) in [(&many, 280_000), (&one, DECOMPRESSED_BYTES_MAX)] {
+                let sent = KafkaBatch::parse(compressed(codec, batch)).unwrap();
+                let stored = Batch::from_kafka(PRODUCER, &sent, limit);
+                assert_eq!(stored.err(), Some(KafkaBatchError::TooLarge.into()), "{name}");
+            }
+            assert_eq!(store(compressed(codec, &many)).unwrap().records().unwrap().len(), 300, "{name}");
         }
     }
 
     #[test]
-    fn batches_that_clients_of_hcube_could_not_read_are_refused() {
-        let count = BATCH_BYTES_MAX / RECORD_BYTES_MIN / 8;
-        let many = vec![Record { value: vec![0; 100].into(), ..Record::default() }; count];
-        let sent = compressed(3, &encoded(&many));
-        assert!(sent.len() < BATCH_BYTES_MAX / 15);
-        assert!(matches!(
-            store(sent),
-            Err(BatchError::TooLarge(_) | BatchError::Kafka(KafkaBatchError::TooLarge))
-        ));
+    fn large_batches_are_read_in_parts() {
+        let record = |size: usize| Record { value: vec![7; size].into(), ..Record::default() };
+        for (records, parts) in
+            [(vec![record(0); 70_000], 2), ([9, 5 << 20, 1 << 20, 0].map(record).to_vec(), 3)]
+        {
+            let stored = store(compressed(2, &encoded(&records))).unwrap();
+            assert!(stored.is_large());
+            let mut read = Vec::new();
+            for _ in 0..parts {
+                let part = stored.part(u32::try_from(read.len()).unwrap()).unwrap().plain().unwrap();
+                assert!(!part.is_large() || part.records_count() == 1);
+                read.extend(part.records().unwrap());
+            }
+            assert!(read == records);
+        }
     }
 }

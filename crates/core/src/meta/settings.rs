@@ -1,0 +1,166 @@
+//! The settings of a topic. Those beside its retention are stored as [`Annotations`], under the names that they have in Kafka.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use super::annotations::{read_annotations, write_annotations};
+use super::command::{read_retention, write_retention};
+use super::{Annotations, Meta, Topic};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::ids::TopicId;
+use crate::limits;
+use crate::topic::{Name, Retention, read_name};
+
+/// A list of `compact` and `delete`.
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+/// See [`TypedSettings::message_bytes_max`].
+pub const MESSAGE_BYTES: &str = "max.message.bytes";
+/// `CreateTime` or `LogAppendTime`.
+pub const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+/// How many milliseconds the timestamp of a Kafka producer may be behind the time.
+pub const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
+/// How many milliseconds it may be ahead.
+pub const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+/// The default of [`TIMESTAMP_AFTER`].
+pub const TIMESTAMP_AFTER_DEFAULT_MS: i64 = 3_600_000;
+
+/// All settings of a topic, as the metadata has them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StoredSettings {
+    /// When messages are deleted.
+    pub retention: Retention,
+    /// All others.
+    pub annotations: Annotations,
+}
+
+/// The annotations of a topic that have an effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TypedSettings {
+    /// The topic's own limit in bytes: for a batch of a Kafka producer as it is stored, and for key, headers and value of any
+    /// other message.
+    pub message_bytes_max: Option<usize>,
+    /// Whether the cleanup policy includes `compact`.
+    pub compacts: bool,
+    /// Whether the cleanup policy includes `delete`.
+    pub deletes: bool,
+    /// Whether the messages of Kafka producers get the time of the leader.
+    pub has_append_times: bool,
+    before_ms_max: i64,
+    after_ms_max: i64,
+}
+
+impl TypedSettings {
+    /// Reads the settings. One that is missing or malformed has its default.
+    #[must_use]
+    pub fn of(annotations: &Annotations) -> Self {
+        let number = |name| annotations.get(name).and_then(|value| value.parse::<i64>().ok());
+        let policy = annotations.get(CLEANUP_POLICY).map_or("delete", String::as_str);
+        let includes = |word| policy.split(',').any(|item| item.trim() == word);
+        let message_bytes = number(MESSAGE_BYTES).and_then(|bytes| usize::try_from(bytes).ok());
+        Self {
+            // Older versions have stored higher limits.
+            message_bytes_max: message_bytes.map(|bytes| bytes.min(limits::MESSAGE_BYTES_MAX)),
+            compacts: includes("compact"),
+            deletes: includes("delete"),
+            has_append_times: annotations.get(TIMESTAMP_TYPE).is_some_and(|kind| kind == "LogAppendTime"),
+            before_ms_max: number(TIMESTAMP_BEFORE).unwrap_or(i64::MAX),
+            after_ms_max: number(TIMESTAMP_AFTER).unwrap_or(TIMESTAMP_AFTER_DEFAULT_MS),
+        }
+    }
+
+    /// [`Self::message_bytes_max`], or its default.
+    #[must_use]
+    pub fn message_bytes_limit(&self) -> usize {
+        self.message_bytes_max.unwrap_or(limits::MESSAGE_BYTES_DEFAULT)
+    }
+
+    /// The timestamps that a Kafka producer may send at this time. All in milliseconds since 1970.
+    #[must_use]
+    pub fn timestamps_ms(&self, now_ms: i64) -> RangeInclusive<i64> {
+        if self.has_append_times {
+            return i64::MIN..=i64::MAX;
+        }
+        now_ms.saturating_sub(self.before_ms_max)..=now_ms.saturating_add(self.after_ms_max)
+    }
+}
+
+/// Replaces the settings of a topic, unless another client has changed them since they were read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicUpdate {
+    /// Topic name.
+    pub name: Name,
+    /// Changes the topic only if it has this id.
+    pub id: TopicId,
+    /// The new number of partitions. A lower one than before has no effect.
+    pub partitions: u16,
+    /// The settings that were read.
+    pub before: StoredSettings,
+    /// The new ones.
+    pub after: StoredSettings,
+}
+
+impl TopicUpdate {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        out.text(self.name.as_str());
+        out.u128(self.id.0);
+        out.u16(self.partitions);
+        for settings in [&self.before, &self.after] {
+            write_retention(out, settings.retention);
+            write_annotations(out, &settings.annotations);
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let settings = |reader: &mut Reader| {
+            Ok::<_, DecodeError>(StoredSettings {
+                retention: read_retention(reader)?,
+                annotations: read_annotations(reader)?,
+            })
+        };
+        Ok(Self {
+            name: read_name(reader)?,
+            id: TopicId(reader.u128("topic id")?),
+            partitions: reader.u16("partitions")?,
+            before: settings(reader)?,
+            after: settings(reader)?,
+        })
+    }
+}
+
+impl Meta {
+    /// All settings of a topic.
+    #[must_use]
+    pub fn stored_settings(&self, topic: &Topic) -> StoredSettings {
+        StoredSettings { retention: topic.retention, annotations: self.annotations(topic.id).clone() }
+    }
+
+    /// The settings of a topic that have an effect, beside its retention. The defaults for an unknown topic.
+    #[must_use]
+    pub fn typed_settings(&self, topic: TopicId) -> TypedSettings {
+        TypedSettings::of(self.annotations(topic))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(name: &str, value: &str) -> TypedSettings {
+        TypedSettings::of(&[(name.to_owned(), value.to_owned())].into())
+    }
+
+    #[test]
+    fn annotations_have_their_effect() {
+        assert_eq!(of(MESSAGE_BYTES, "2147483647").message_bytes_max, Some(limits::MESSAGE_BYTES_MAX));
+        assert_eq!(of("segment.ms", "7").message_bytes_limit(), limits::MESSAGE_BYTES_DEFAULT);
+        let policies = ["compact", "delete, compact", ""].map(|policy| of(CLEANUP_POLICY, policy));
+        assert_eq!(
+            policies.map(|it| (it.compacts, it.deletes)),
+            [(true, false), (true, true), (false, false)]
+        );
+        assert_eq!(of(TIMESTAMP_BEFORE, "10").timestamps_ms(100), 90..=3_600_100);
+        assert!(of(TIMESTAMP_TYPE, "LogAppendTime").timestamps_ms(100).contains(&i64::MAX));
+    }
+}

@@ -1,0 +1,63 @@
+//! The timestamps that Kafka consumers see: those of a Kafka producer, or else the one that the leader gave the batch.
+//!
+//! All are in milliseconds since 1970.
+
+use super::kafka::TimeSource;
+use super::{Batch, BatchError, HEADER_BYTES, KAFKA_MAGIC, field_u32, kafka};
+
+/// The greatest timestamp of a stored batch. `None` if its records have to be decoded to find it.
+#[must_use]
+pub fn greatest_timestamp_ms(encoded: &[u8], leader_ms: u64) -> Option<i64> {
+    match time_source(encoded) {
+        TimeSource::Unknown => None,
+        TimeSource::Producer => Some(kafka::greatest_timestamp_ms(&encoded[HEADER_BYTES..])),
+        TimeSource::Leader => Some(leader_ms.cast_signed()),
+    }
+}
+
+fn time_source(encoded: &[u8]) -> TimeSource {
+    let is_kafka =
+        encoded.len() >= HEADER_BYTES + kafka::HEADER_BYTES && field_u32(encoded, 0) == KAFKA_MAGIC;
+    if is_kafka { kafka::time_source(&encoded[HEADER_BYTES..]) } else { TimeSource::Leader }
+}
+
+impl Batch {
+    /// Where the timestamps come from. Other functions take those of the producer if that is unknown.
+    #[must_use]
+    pub fn time_source(&self) -> TimeSource {
+        time_source(&self.bytes)
+    }
+
+    /// The greatest timestamp of the records.
+    ///
+    /// # Errors
+    /// [`BatchError::Kafka`].
+    pub fn greatest_timestamp_ms(&self, leader_ms: u64) -> Result<i64, BatchError> {
+        if let Some(known) = greatest_timestamp_ms(&self.bytes, leader_ms) {
+            return Ok(known);
+        }
+        let mut all = kafka::timestamps_ms(&self.bytes.slice(HEADER_BYTES..), self.records_count())?;
+        all.try_fold(kafka::NO_TIMESTAMP, |greatest, timestamp| Ok(greatest.max(timestamp?)))
+    }
+
+    /// Index and timestamp of the first record whose timestamp is not less than `from_ms`.
+    ///
+    /// # Errors
+    /// [`BatchError::Kafka`].
+    pub fn find_timestamp(&self, leader_ms: u64, from_ms: i64) -> Result<Option<(u32, i64)>, BatchError> {
+        if greatest_timestamp_ms(&self.bytes, leader_ms).is_some_and(|greatest| greatest < from_ms) {
+            return Ok(None);
+        }
+        if self.time_source() == TimeSource::Leader {
+            return Ok(Some((0, leader_ms.cast_signed())));
+        }
+        let all = kafka::timestamps_ms(&self.bytes.slice(HEADER_BYTES..), self.records_count())?;
+        for (index, timestamp) in (0..).zip(all) {
+            let timestamp = timestamp?;
+            if timestamp >= from_ms {
+                return Ok(Some((index, timestamp)));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,119 @@
+//! Checks the batch of a producer against the settings of its topic, as Kafka does.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use hcube_api::{Code, Problem};
+use hcube_core::feature;
+use hcube_core::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, MESSAGE_BYTES_DEFAULT};
+use hcube_core::meta::TypedSettings;
+use hcube_core::record::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, TimeSource};
+use hcube_core::record::{Batch, BatchError, BatchProducer};
+use hcube_core::topic::Name;
+use kacrab_protocol::generated::ErrorCode;
+
+use super::error::exactly;
+use super::topic_settings::BATCH_BYTES_DEFAULT;
+use crate::service::blocking::{run_blocking, run_expanding};
+use crate::service::broker::BrokerClient;
+use crate::service::caller::Caller;
+use crate::service::error::needs_level;
+
+/// Batches that are compressed may become this many times larger. It only matters for the choice of the thread.
+const COMPRESSION_RATIO: usize = 16;
+
+/// Reads the header of a batch.
+///
+/// # Errors
+/// `invalid-batch`, `batch-too-large`.
+pub(super) fn parse_batch(caller: &Caller, bytes: Bytes) -> Result<(BatchProducer, KafkaBatch), Problem> {
+    let sent = KafkaBatch::parse(bytes).map_err(BatchError::from)?;
+    let Ok(number) = u64::try_from(sent.producer_id) else { return Ok((BatchProducer::default(), sent)) };
+    let sequence = u64::try_from(sent.sequence)
+        .map_err(|_| exactly(ErrorCode::InvalidRecord, "a batch with a producer ID needs a sequence"))?;
+    let epoch = sent.producer_epoch.cast_unsigned().into();
+    Ok((BatchProducer { id: caller.producer_id(number), epoch, sequence }, sent))
+}
+
+/// Checks a batch, and returns it in the form in which it is stored.
+///
+/// # Errors
+/// `batch-too-large`, and problems with one of Kafka's codes for invalid records.
+pub(super) async fn validate(
+    broker: &BrokerClient,
+    topic: &Name,
+    settings: &TypedSettings,
+    producer: BatchProducer,
+    mut sent: KafkaBatch,
+) -> Result<Batch, Problem> {
+    let bytes = sent.bytes_count();
+    let too_large = || {
+        let limit = settings.message_bytes_max.unwrap_or(BATCH_BYTES_DEFAULT);
+        let detail = format!("the batch has {bytes} bytes, and topic {topic} has max.message.bytes={limit}");
+        Err(Problem::new(Code::BatchTooLarge, detail))
+    };
+    // Without a limit of its own, a topic also takes larger batches of messages that are within the default.
+    if bytes > settings.message_bytes_max.unwrap_or(BATCH_BYTES_MAX) {
+        return too_large();
+    }
+    if settings.has_append_times {
+        sent.time_source = TimeSource::Leader;
+    }
+    let (batch, records) = decode(producer, sent).await?;
+    let is_oversized = bytes > BATCH_BYTES_DEFAULT && records.payload_bytes_max > MESSAGE_BYTES_DEFAULT;
+    if is_oversized && settings.message_bytes_max.is_none() {
+        return too_large();
+    }
+    check_timestamps(topic, settings, &records)?;
+    if settings.compacts && !records.have_keys {
+        return Err(exactly(
+            ErrorCode::InvalidRecord,
+            format!("topic {topic} is compacted, so each message needs a key"),
+        ));
+    }
+    let level = broker.handle.meta().feature_level;
+    if level < feature::LARGE_BATCHES && !records.have_simple_headers {
+        let what = "a message with more than 64 headers, or with one whose name is not UTF-8,";
+        return Err(exactly(ErrorCode::InvalidRecord, needs_level(what, feature::LARGE_BATCHES).detail));
+    }
+    // The peers of an older level refuse a large batch in any format.
+    if batch.is_large() { Ok(batch) } else { Ok(batch.for_level(level)?) }
+}
+
+/// Decodes all records. Most batches are small after decompression too. The others wait for each other.
+async fn decode(producer: BatchProducer, sent: KafkaBatch) -> Result<(Batch, CheckedRecords), Problem> {
+    let bytes = sent.bytes_count() * if sent.is_compressed() { COMPRESSION_RATIO } else { 1 };
+    let copy = sent.clone();
+    let decoded =
+        match run_blocking(bytes, move || Ok(Batch::from_kafka(producer, &copy, BATCH_BYTES_MAX))).await? {
+            Err(BatchError::Kafka(KafkaBatchError::TooLarge)) => {
+                run_expanding(move || Ok(Batch::from_kafka(producer, &sent, DECOMPRESSED_BYTES_MAX))).await?
+            }
+            decoded => decoded,
+        };
+    decoded.map_err(|error| match error {
+        // The checksum is right, so the producer must not send the batch again.
+        BatchError::Kafka(KafkaBatchError::Record(_)) => exactly(ErrorCode::InvalidRecord, error.to_string()),
+        error => error.into(),
+    })
+}
+
+fn check_timestamps(topic: &Name, settings: &TypedSettings, records: &CheckedRecords) -> Result<(), Problem> {
+    let Some(sent) = records.timestamps_ms() else { return Ok(()) };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let allowed = settings.timestamps_ms(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+    let detail = if sent.end() > allowed.end() {
+        format!(
+            "timestamp {} is later than message.timestamp.after.max.ms of topic {topic} allows",
+            sent.end()
+        )
+    } else if sent.start() < allowed.start() {
+        format!(
+            "timestamp {} is earlier than message.timestamp.before.max.ms of topic {topic} allows",
+            sent.start()
+        )
+    } else {
+        return Ok(());
+    };
+    Err(exactly(ErrorCode::InvalidTimestamp, format!("{detail}; timestamps are milliseconds since 1970")))
+}
