@@ -91,8 +91,9 @@ impl Peer {
             return Some(leader).filter(is_other);
         }
         // The shard may have a leader even if the local replica has none: only the link between them may be broken.
-        if let Some(hint) = self.leader_hints.get(&shard) {
-            return Some(*hint);
+        // Another peer may still take this one for the leader.
+        if let Some(hint) = self.leader_hints.get(&shard).copied().filter(is_other) {
+            return Some(hint);
         }
         let placement = self.meta.placement_of(shard)?;
         let voters: Vec<NodeId> = placement.voters.iter().map(|voter| voter.node).filter(is_other).collect();
@@ -334,6 +335,17 @@ mod tests {
             tried.insert(node);
         }
         assert_eq!(tried.len(), 3);
+    }
+
+    #[test]
+    fn a_peer_does_not_forward_to_itself() {
+        let mut cluster = TestCluster::new(4);
+        let topic = cluster.create_topic("orders");
+        let (shard, leader) = cluster.slot_of(&topic);
+        let outside = cluster.peers.values_mut().find(|peer| !peer.slots.contains_key(&shard)).unwrap();
+        outside.leader_hints.insert(shard, outside.node);
+        let call = call(publish(&topic, batch(1, 0, 1)));
+        assert_eq!(outside.destination(shard, &call), Ok(Destination::Remote(leader)));
     }
 
     #[test]
