@@ -31,8 +31,6 @@
 //! 48  Kafka's record batch
 //! ```
 
-#[cfg(feature = "compression")]
-mod compression;
 pub mod kafka;
 mod plain;
 mod timestamps;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec::{DecodeError, Reader};
+use crate::codec::{DecodeError, Reader, Writer};
 use crate::ids::Slot;
 use crate::limits;
 
@@ -85,6 +85,20 @@ impl fmt::Display for Name {
 /// If the bytes are not a valid name.
 pub fn read_name(reader: &mut Reader) -> Result<Name, DecodeError> {
     reader.text("name")?.parse().map_err(|_| DecodeError::Invalid("name"))
+}
+
+/// Writes a [`Retention`].
+pub(crate) fn write_retention(out: &mut Vec<u8>, retention: Retention) {
+    out.option(retention.age_ms, |out, age| out.u64(age));
+    out.option(retention.bytes, |out, bytes| out.u64(bytes));
+}
+
+/// Reads a [`Retention`].
+pub(crate) fn read_retention(reader: &mut Reader) -> Result<Retention, DecodeError> {
+    Ok(Retention {
+        age_ms: reader.option("retention age", |reader| reader.u64("retention age"))?,
+        bytes: reader.option("retention bytes", |reader| reader.u64("retention bytes"))?,
+    })
 }
 
 /// The slot of a partition: `(xxh3_64(name, seed 0) + partition) mod slots`.

@@ -12,7 +12,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_group::{ConsumerGroup, GroupSettings};
 use crate::ids::{ConsumerGroupId, TopicId};
 use crate::limits;
-use crate::topic::{Name, Retention, read_name};
+use crate::topic::{Name, Retention, read_name, read_retention, write_retention};
 
 /// A command that changes the metadata. Encoded as a tag byte and the fields in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -449,23 +449,6 @@ pub(super) fn read_topic(reader: &mut Reader) -> Result<Topic, DecodeError> {
         version: reader.u64("topics version")?,
         owner: read_owner(reader)?,
         groups: reader.list("consumer groups", ConsumerGroup::read)?,
-    })
-}
-
-/// Writes a [`Retention`].
-pub fn write_retention(out: &mut Vec<u8>, retention: Retention) {
-    out.option(retention.age_ms, |out, age| out.u64(age));
-    out.option(retention.bytes, |out, bytes| out.u64(bytes));
-}
-
-/// Reads a [`Retention`].
-///
-/// # Errors
-/// If the bytes are not a valid retention.
-pub fn read_retention(reader: &mut Reader) -> Result<Retention, DecodeError> {
-    Ok(Retention {
-        age_ms: reader.option("retention age", |reader| reader.u64("retention age"))?,
-        bytes: reader.option("retention bytes", |reader| reader.u64("retention bytes"))?,
     })
 }
 

@@ -5,12 +5,11 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::annotations::{read_annotations, write_annotations};
-use super::command::{read_retention, write_retention};
 use super::{Annotations, Meta, Topic};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::ids::TopicId;
 use crate::limits;
-use crate::topic::{Name, Retention, read_name};
+use crate::topic::{Name, Retention, read_name, read_retention, write_retention};
 
 /// A list of `compact` and `delete`.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";

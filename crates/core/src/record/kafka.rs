@@ -13,6 +13,8 @@
 //!
 //! Numbers are big-endian. The base offset is stored beside a batch. In its field, a stored batch has its [`TimeSource`].
 
+#[cfg(feature = "compression")]
+mod compression;
 mod records;
 
 use std::ops::RangeInclusive;

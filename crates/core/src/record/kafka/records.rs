@@ -35,7 +35,7 @@ impl RecordReader {
         let (buffer, decoder) = match codec {
             0 => (encoded, None),
             #[cfg(feature = "compression")]
-            codec => (Bytes::new(), Some(super::super::compression::decoder(codec, encoded, limit)?)),
+            codec => (Bytes::new(), Some(super::compression::decoder(codec, encoded, limit)?)),
             #[cfg(not(feature = "compression"))]
             _ => return Err(KafkaBatchError::UnknownCompression),
         };

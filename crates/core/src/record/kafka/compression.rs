@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use flate2::bufread::MultiGzDecoder;
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 
-use super::kafka::KafkaBatchError;
+use super::KafkaBatchError;
 
 /// The header of the blocks that Java clients write with snappy: a magic number and two versions.
 const SNAPPY_BLOCKS: &[u8] = b"\x82SNAPPY\0";
