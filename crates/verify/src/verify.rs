@@ -275,12 +275,15 @@ impl Workload {
             if args.kafka {
                 rate /= 2.0;
                 subscriptions.push(Subscription::start_kafka(&addresses, topic, name)?);
-                kafka.extend((0..PARTITIONS).map(|partition| KafkaProducer {
-                    addresses: addresses.clone(),
-                    key: PartitionKey { topic, partition },
-                    name: name.clone(),
-                    rate: rate / f64::from(PARTITIONS),
-                }));
+                for is_idempotent in [true, false] {
+                    kafka.extend((0..PARTITIONS).map(|partition| KafkaProducer {
+                        addresses: addresses.clone(),
+                        key: PartitionKey { topic, partition },
+                        name: name.clone(),
+                        rate: rate / f64::from(2 * PARTITIONS),
+                        is_idempotent,
+                    }));
+                }
             }
             for _ in 0..PRODUCERS {
                 producers.push(LoadProducer {
@@ -319,7 +322,12 @@ impl Workload {
         let load = Arc::into_inner(self.load).expect("the sampler has dropped its reference");
         output.info("waiting for the last acknowledgements");
         let published = load.finish().await;
-        let mut history = History { acked: published.acked.clone(), samples, ..History::default() };
+        let mut history = History {
+            acked: published.acked.clone(),
+            plain: published.plain.clone(),
+            samples,
+            ..History::default()
+        };
         output.info("reading all replicas");
         // A new client without the peers that have left. `collect` retries failed requests.
         let client = connection
@@ -335,6 +343,7 @@ impl Workload {
             let own = ends.iter().filter(|(key, _)| key.topic == topic).map(|(key, end)| (*key, *end));
             history.subscriptions.push(subscription.finish(&own.collect(), DELIVERY_TIMEOUT).await);
         }
+        problems.extend(published.deaths.iter().cloned());
         if published.unacknowledged > 0 {
             problems.extend(published.failures.iter().cloned());
         }

@@ -36,7 +36,7 @@ pub struct VerifyArgs {
     /// Start the peers with TLS, between each other and for clients
     #[arg(long)]
     pub tls: bool,
-    /// Publish half of the messages, and read all of them, with the Kafka client `kcat` too
+    /// Publish half of the messages, and read all of them, with the Kafka client `kcat` too, with and without idempotence
     #[arg(long, conflicts_with = "tls")]
     pub kafka: bool,
     /// Messages per second, over all producers

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::history::{History, PartitionKey, ReadRecord, RecordId, SubscriptionLog};
+use super::history::{History, PartitionKey, PlainAck, ReadRecord, RecordId, SubscriptionLog};
 
 /// Maximum number of violations that are described; further ones are only counted.
 const EXAMPLES_MAX: usize = 20;
@@ -75,6 +75,9 @@ pub fn check(history: &History) -> Violations {
     let mut violations = Violations::default();
     let offsets = check_stored(history, &mut violations);
     check_acknowledged(history, &offsets, &mut violations);
+    for (producer, acks) in &history.plain {
+        check_plain(history, *producer, acks, &mut violations);
+    }
     for subscription in &history.subscriptions {
         check_subscription(history, subscription, &mut violations);
     }
@@ -104,6 +107,9 @@ fn check_stored(history: &History, violations: &mut Violations) -> BTreeMap<(Par
                 violations.duplicated += 1;
                 violations
                     .example(|| format!("{key}: record {id} is stored at offsets {first} and {offset}"));
+                continue;
+            }
+            if history.plain.contains_key(&id.producer) {
                 continue;
             }
             let (count, highest) = numbers.entry(id.producer).or_default();
@@ -157,6 +163,28 @@ fn check_acknowledged(
             violations.misplaced += 1;
             violations
                 .example(|| format!("{key}: offset {offset} was acknowledged twice, also for record {id}"));
+        }
+    }
+}
+
+/// Checks a producer without idempotence and retries, which may leave records out. Those that one peer has acknowledged are
+/// stored in their order. Records on different connections have no order.
+fn check_plain(history: &History, producer: u32, acks: &[PlainAck], violations: &mut Violations) {
+    let mut acks = acks.to_vec();
+    acks.sort_by_key(|ack| ack.offset);
+    let mut previous = BTreeMap::new();
+    for PlainAck { key, offset, broker } in acks {
+        let stored = history.stored.get(&key).and_then(|stored| stored.get(usize::try_from(offset).ok()?));
+        let Some(id) = stored.and_then(|record| record.id).filter(|id| id.producer == producer) else {
+            violations.lost += 1;
+            violations.example(|| format!("{key}: offset {offset} lacks the record of producer {producer}"));
+            continue;
+        };
+        if let Some(before) = previous.insert(broker, id.number).filter(|before| *before >= id.number) {
+            violations.reordered += 1;
+            violations.example(|| {
+                format!("{key}: record {id} at offset {offset} is stored after number {before}; both went to peer {broker}")
+            });
         }
     }
 }
@@ -252,6 +280,7 @@ mod tests {
         let records = seen.len() as u64;
         History {
             acked: acked.collect(),
+            plain: BTreeMap::new(),
             stored: BTreeMap::from([(KEY, seen.clone())]),
             reference: BTreeMap::from([(KEY, digest("any", records))]),
             subscriptions: vec![SubscriptionLog {
@@ -310,6 +339,22 @@ mod tests {
     #[test]
     fn reordering_is_found() {
         assert_only(&valid_history(&[0, 2, 1, 3]), "reordered", 1);
+    }
+
+    #[test]
+    fn a_producer_without_idempotence_keeps_its_order_at_each_peer() {
+        let history = |numbers: &[u64], brokers: &[i32]| {
+            let acks = (0..).zip(brokers).map(|(offset, &broker)| PlainAck { key: KEY, offset, broker });
+            History {
+                acked: Vec::new(),
+                plain: BTreeMap::from([(1, acks.collect())]),
+                ..valid_history(numbers)
+            }
+        };
+        assert_eq!(check(&history(&[0, 5, 3, 6], &[0, 1, 0, 1])).total(), 0);
+        assert_only(&history(&[0, 5, 3, 6], &[0, 0, 0, 0]), "reordered", 1);
+        assert_only(&history(&[0, 1], &[0, 0, 0]), "lost", 1);
+        assert_only(&history(&[0, 1, 1], &[0, 0]), "duplicated", 1);
     }
 
     #[test]

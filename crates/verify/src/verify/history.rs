@@ -55,6 +55,18 @@ pub struct AckedRecord {
     pub offset: u64,
 }
 
+/// An acknowledgement for a Kafka producer without idempotence. `kcat` does not print which record it is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlainAck {
+    pub key: PartitionKey,
+    pub offset: u64,
+    /// The peer that received the record.
+    pub broker: i32,
+}
+
+/// The producers without idempotence, by their numbers.
+pub type PlainAcks = BTreeMap<u32, Vec<PlainAck>>;
+
 /// A record that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadRecord {
@@ -85,6 +97,7 @@ pub struct ReplicaDigest {
 pub struct History {
     /// Acknowledged records in arbitrary order.
     pub acked: Vec<AckedRecord>,
+    pub plain: PlainAcks,
     /// All records of each partition, read at the end.
     pub stored: BTreeMap<PartitionKey, Vec<ReadRecord>>,
     /// Digest of `stored`.

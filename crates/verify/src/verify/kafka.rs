@@ -4,20 +4,20 @@ use std::collections::VecDeque;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use hcube_core::topic::Name;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::history::{AckedRecord, PartitionKey, ReadRecord, RecordId, SubscriptionLog};
+use super::history::{AckedRecord, PartitionKey, PlainAck, ReadRecord, RecordId, SubscriptionLog};
 use super::load_state::{DELIVERY_TIMEOUT, LoadState, TICK, VALUE_BYTES};
 
 /// Lines of `kcat` that a failure shows.
 const MESSAGES_MAX: usize = 3;
 
-/// Publishes numbered records to one partition, as an idempotent producer.
+/// Publishes numbered records to one partition. Each record is a request, so several are in flight.
 pub struct KafkaProducer {
     /// Peers to connect to, as Kafka clients want them: `host:port,host:port`.
     pub addresses: String,
@@ -26,51 +26,70 @@ pub struct KafkaProducer {
     pub name: Name,
     /// Records per second.
     pub rate: f64,
+    /// Without idempotence, the producer repeats nothing. Its records may fail then, but must keep their order.
+    pub is_idempotent: bool,
 }
 
 impl KafkaProducer {
     pub async fn run(self, state: Arc<LoadState>, mut stop: watch::Receiver<bool>) {
         if let Err(error) = self.publish(&state, &mut stop).await {
-            state.fail(format!("{}: {error:#}", self.key), 0);
+            let kind = if self.is_idempotent { "idempotent" } else { "plain" };
+            state
+                .published()
+                .deaths
+                .push(format!("{}: the {kind} Kafka producer failed: {error:#}", self.key));
         }
     }
 
     async fn publish(&self, state: &LoadState, stop: &mut watch::Receiver<bool>) -> anyhow::Result<()> {
         let partition = self.key.partition.to_string();
         let timeout = format!("message.timeout.ms={}", DELIVERY_TIMEOUT.as_millis());
+        let delivery = if self.is_idempotent { "enable.idempotence=true" } else { "retries=0" };
         // `-vvv` makes it print the offset of each message.
-        let options = ["-P", "-vvv", "-p", &partition, "-X", "enable.idempotence=true", "-X", &timeout];
+        let mut options = vec!["-P", "-vvv", "-p", &partition];
+        for setting in [delivery, &timeout, "linger.ms=0", "batch.num.messages=1"] {
+            options.extend(["-X", setting]);
+        }
         let mut kcat = start(&self.addresses, &self.name, &options)?;
         let (input, output) = (kcat.stdin.take(), kcat.stderr.take());
         let (input, output) = (input.context("kcat has no input")?, output.context("kcat has no output")?);
         let producer = state.new_producer();
-
-        let acknowledged = async {
-            let (mut number, mut messages) = (0, VecDeque::new());
-            let mut lines = BufReader::new(output).lines();
-            while let Ok(Some(line)) = lines.next_line().await {
-                // An idempotent producer delivers the records of a partition in order.
-                if let Some(offset) = delivered(&line) {
-                    let id = RecordId { producer, number };
-                    state.acknowledge(AckedRecord { id, key: self.key, offset });
-                    number += 1;
-                } else {
-                    messages.push_back(line);
-                    if messages.len() > MESSAGES_MAX {
-                        messages.pop_front();
-                    }
-                }
-            }
-            (number, messages)
-        };
-        let (sent, (acknowledged, messages)) =
-            tokio::join!(self.send(producer, state, input, stop), acknowledged);
+        if !self.is_idempotent {
+            state.published().plain.insert(producer, Vec::new());
+        }
+        let (sent, reports) =
+            tokio::join!(self.send(producer, state, input, stop), self.receive(producer, state, output));
         kcat.wait().await?;
-        if acknowledged < sent {
-            let messages = Vec::from(messages).join("; ");
+        let KcatReports { acknowledged, failed, messages } = reports;
+        let messages = Vec::from(messages).join("; ");
+        if self.is_idempotent && acknowledged < sent {
             state.fail(format!("{}: kcat: {messages}", self.key), sent - acknowledged);
         }
+        ensure!(*stop.borrow() && acknowledged + failed >= sent, "kcat ended early: {messages}");
+        ensure!(acknowledged > 0 || sent == 0, "no record was acknowledged: {messages}");
         Ok(())
+    }
+
+    /// Records the acknowledgements until `kcat` ends.
+    async fn receive(&self, producer: u32, state: &LoadState, output: ChildStderr) -> KcatReports {
+        let mut reports = KcatReports::default();
+        let mut lines = BufReader::new(output).lines();
+        let key = self.key;
+        while let Ok(Some(line)) = lines.next_line().await {
+            let Some((offset, broker)) = delivered(&line) else {
+                reports.add_message(line);
+                continue;
+            };
+            if self.is_idempotent {
+                // An idempotent producer delivers the records of a partition in order.
+                let id = RecordId { producer, number: reports.acknowledged };
+                state.acknowledge(AckedRecord { id, key, offset });
+            } else {
+                state.published().plain.entry(producer).or_default().push(PlainAck { key, offset, broker });
+            }
+            reports.acknowledged += 1;
+        }
+        reports
     }
 
     /// Writes records until it is stopped, and returns their number. `kcat` ends after the last one is delivered.
@@ -101,6 +120,30 @@ impl KafkaProducer {
                 state.count_sent();
             }
         }
+    }
+}
+
+/// What a producer has printed.
+#[derive(Default)]
+struct KcatReports {
+    acknowledged: u64,
+    failed: u64,
+    /// The fatal error, or else the last other lines.
+    messages: VecDeque<String>,
+}
+
+impl KcatReports {
+    fn add_message(&mut self, line: String) {
+        self.failed += u64::from(line.starts_with("% Delivery failed"));
+        if self.messages.iter().any(|message| message.contains("FATAL")) {
+            return;
+        }
+        if line.contains("FATAL") {
+            self.messages.clear();
+        } else if self.messages.len() == MESSAGES_MAX {
+            self.messages.pop_front();
+        }
+        self.messages.push_back(line);
     }
 }
 
@@ -144,10 +187,11 @@ fn start(addresses: &str, name: &Name, options: &[&str]) -> anyhow::Result<Child
     kcat.spawn().context("cannot start kcat; install it, for example with `apt-get install kcat`")
 }
 
-/// The offset in `% Message delivered to partition 0 (offset 7) on broker 1`.
-fn delivered(line: &str) -> Option<u64> {
+/// The offset and the broker in `% Message delivered to partition 0 (offset 7) on broker 1`.
+fn delivered(line: &str) -> Option<(u64, i32)> {
     let (_, rest) = line.strip_prefix("% Message delivered to partition ")?.split_once("(offset ")?;
-    rest.split_once(')')?.0.parse().ok()
+    let (offset, broker) = rest.split_once(") on broker ")?;
+    Some((offset.parse().ok()?, broker.trim().parse().ok()?))
 }
 
 /// A record in the format of [`KafkaReader::start`].
@@ -164,7 +208,7 @@ mod tests {
 
     #[test]
     fn lines_of_kcat_are_parsed() {
-        assert_eq!(delivered("% Message delivered to partition 3 (offset 71) on broker 1"), Some(71));
+        assert_eq!(delivered("% Message delivered to partition 3 (offset 71) on broker 1"), Some((71, 1)));
         assert_eq!(delivered("% Message delivery failed: timed out (offset 5)"), None);
         let id = RecordId { producer: 4, number: 2 };
         let line = format!("3 71 {}", id.to_value(40));

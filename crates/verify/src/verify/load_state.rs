@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::history::AckedRecord;
+use super::history::{AckedRecord, PlainAcks};
 use super::outage::Acks;
 
 /// Interval between two groups of records.
@@ -22,12 +22,15 @@ pub struct LoadResult {
     /// Number of records that were passed to a producer.
     pub sent: u64,
     pub acked: Vec<AckedRecord>,
+    pub plain: PlainAcks,
     /// Times of the acknowledgements.
     pub acks: Acks,
     /// Number of records that were not acknowledged.
     pub unacknowledged: u64,
     /// The first errors.
     pub failures: Vec<String>,
+    /// Why producers ended before the run.
+    pub deaths: Vec<String>,
     /// When the producers were stopped, in milliseconds since the start.
     pub ended_ms: u64,
 }

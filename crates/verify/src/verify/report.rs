@@ -73,7 +73,8 @@ impl Report {
         let quiet = Some(&quiet).filter(|quiet| quiet.from_ms < quiet.until_ms);
         let timeline: Vec<TimelineEntry> = quiet.into_iter().chain(faults).map(entry).collect();
         let delivered = history.subscriptions.iter().flat_map(|subscription| subscription.records.values());
-        let acknowledged = published.acked.len() as u64;
+        let acknowledged =
+            (published.acked.len() + published.plain.values().map(Vec::len).sum::<usize>()) as u64;
         let is_clean = violations.total() == 0 && problems.is_empty();
         Self {
             passed: is_clean && published.unacknowledged == 0 && acknowledged > 0,
@@ -169,7 +170,7 @@ mod tests {
         let acked = vec![AckedRecord { id: RecordId { producer: 0, number: 0 }, key, offset: 0 }];
         let acks = outage::Acks::from([(key, vec![10, 20, 30, 900, 910])]);
         let published =
-            LoadResult { sent: 1, acked, acks, unacknowledged, failures: Vec::new(), ended_ms: 1000 };
+            LoadResult { sent: 1, acked, acks, unacknowledged, ended_ms: 1000, ..LoadResult::default() };
         let kill = FaultRecord { description: "kill 01".into(), from_ms: 100, until_ms: 950 };
         Report::new(7, &[kill], &published, &History::default(), violations, problems)
     }
