@@ -22,7 +22,7 @@ mod under_load;
 pub use admin::Secrets;
 pub use clients::{restricted_container, restricted_pod};
 pub use connections::ServiceRequests;
-pub use hypercube::Hypercube;
+pub use hypercube::{Hypercube, node_address};
 pub use kubectl::{file, kubectl};
 pub use namespace::Namespace;
 pub use pod_publisher::PodPublisher;

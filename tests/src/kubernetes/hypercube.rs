@@ -368,13 +368,14 @@ impl<'n> Hypercube<'n> {
 pub(super) fn forward(namespace: &Namespace, service: &str) -> TcpForward {
     let found = namespace.get("service", service);
     let port = found.as_ref().and_then(|found| found["spec"]["ports"][0]["nodePort"].as_u64());
-    let address = format!("{}:{}", machine(), port.unwrap_or_else(|| panic!("no port: {found:?}")));
+    let address = format!("{}:{}", node_address(), port.unwrap_or_else(|| panic!("no port: {found:?}")));
     TcpForward::to(address.parse().unwrap_or_else(|error| panic!("{address}: {error}")))
 }
 
 /// The address of a worker node.
 #[track_caller]
-fn machine() -> String {
+#[must_use]
+pub fn node_address() -> String {
     let list = api::list(&api::path(None, "node"), "!node-role.kubernetes.io/control-plane");
     let addresses = list.iter().flatten().find_map(|node| node["status"]["addresses"].as_array());
     let internal = addresses.into_iter().flatten().find(|address| address["type"] == "InternalIP");

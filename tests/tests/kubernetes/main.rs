@@ -9,6 +9,7 @@ mod helm;
 mod invalid_resources;
 mod kafka;
 mod kafka_groups;
+mod kafka_producers;
 mod kubectl_wait;
 mod lost_pods;
 mod multiple_hypercubes;

@@ -1,13 +1,13 @@
 //! Outages of nodes, the operator and the API server under load.
 
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hcube_tests::kubernetes::{Hypercube, Namespace, condition, figures, holds, kubectl, operator, spec};
 use hcube_tests::{HttpResponse, http, seconds};
 
 /// Reverts a disturbance when the test ends or panics.
-struct RevertOnDrop<F: Fn()>(F);
+pub struct RevertOnDrop<F: Fn()>(pub F);
 
 impl<F: Fn()> Drop for RevertOnDrop<F> {
     fn drop(&mut self) {
@@ -115,13 +115,25 @@ pub fn restart_peer(demo: &Hypercube<'_>, vertex: u16, machine: &str) {
         let url = format!("{}/v1/topics", demo.endpoints[usize::from(vertex)]);
         HttpResponse::of(&client, client.get(url)).ok().filter(|response| response.status != 503)
     };
-    let script = format!(
-        "for pid in $(pgrep -x hcube-node); do \
-         if grep -qz POD_NAME=demo-{vertex} /proc/$pid/environ; then kill -KILL $pid; fi; done"
-    );
-    run_on(machine, &script);
+    signal_peer(vertex, machine, "KILL");
     hcube_tests::eventually("the end of the peer", seconds(10), || response().is_none().then_some(()));
     let _ = hcube_tests::eventually("the restarted peer", seconds(60), response).expect(200);
+}
+
+/// Pauses a peer of the Hypercube `demo` for this time.
+pub fn pause_peer(vertex: u16, machine: &str, time: Duration) {
+    let _resume = RevertOnDrop(|| signal_peer(vertex, machine, "CONT"));
+    signal_peer(vertex, machine, "STOP");
+    std::thread::sleep(time);
+}
+
+/// Sends a signal to a peer of the Hypercube `demo`. Fails if the node has no such process.
+fn signal_peer(vertex: u16, machine: &str, signal: &str) {
+    let script = format!(
+        "for pid in $(pgrep -x hcube-node); do \
+         if grep -qz POD_NAME=demo-{vertex} /proc/$pid/environ; then kill -{signal} $pid; found=1; fi; done; test -n \"$found\""
+    );
+    run_on(machine, &script);
 }
 
 /// Runs a script on a node of the kind cluster.
