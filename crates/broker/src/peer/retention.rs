@@ -50,6 +50,8 @@ struct Search {
     next: u64,
     /// Size of the chunk's batches before it.
     before: u64,
+    /// The first offset to keep, or 0 while it is unknown.
+    log_start: u64,
 }
 
 impl LogStartSearches {
@@ -65,9 +67,10 @@ impl LogStartSearches {
 impl Search {
     /// Continues the last search if it was in the same chunk.
     fn new(chunk: &Chunk, excess: u64, ended: Option<&Self>) -> Self {
-        let start = Self { chunk: chunk.first, end: chunk.end, excess, next: chunk.first, before: 0 };
+        let start =
+            Self { chunk: chunk.first, end: chunk.end, excess, next: chunk.first, before: 0, log_start: 0 };
         let ended = ended.filter(|ended| ended.chunk == chunk.first && ended.before <= excess);
-        ended.map_or(start, |ended| Self { excess, end: chunk.end, ..*ended })
+        ended.map_or(start, |ended| Self { excess, end: chunk.end, log_start: 0, ..*ended })
     }
 
     /// Handles the next batches. Returns the first offset to keep once it is known.
@@ -105,7 +108,11 @@ impl Peer {
                 let by_age = time.zip(topic.retention.age_ms);
                 let by_age = by_age.map_or(0, |(time, age_ms)| start_by_age(state, time, age_ms));
                 let (by_size, excess) = start_by_size(state, topic.retention.bytes);
-                let start = by_age.max(by_size);
+                // The result of a search is proposed until it is applied, unless the limit was raised.
+                let ended = self.searches.ended.get(&(shard, partition)).filter(|ended| {
+                    excess.is_some_and(|(chunk, excess)| chunk.first == ended.chunk && excess >= ended.excess)
+                });
+                let start = by_age.max(by_size).max(ended.map_or(0, |ended| ended.log_start));
                 starts.push((shard, partition, start));
                 if let Some((chunk, excess)) = excess.filter(|(chunk, _)| chunk.end > start) {
                     let tolerance = topic.retention.bytes.unwrap_or_default() / EXCESS_SHARE;
@@ -183,7 +190,7 @@ impl Peer {
                 let began = search.next;
                 match search.read(batches) {
                     Some(offset) => {
-                        self.searches.ended.insert(key, search);
+                        self.searches.ended.insert(key, Search { log_start: offset, ..search });
                         self.propose_log_start(key.0, key.1, offset);
                     }
                     None if (began + 1..search.end).contains(&search.next) => self.search(key, search),
