@@ -13,12 +13,13 @@ use hcube_sim::{Scenario, run};
 const SEEDS: u64 = 300;
 
 /// The first seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
-fn find(bug: InjectedBug) -> Option<(u64, String)> {
-    (0..SEEDS).find_map(|seed| {
-        let failure = fails(seed, Some(bug))?;
-        assert_eq!(fails(seed, None), None, "seed {seed} fails without the bug");
-        Some((seed, failure))
-    })
+fn find(bug: InjectedBug) -> Result<String, String> {
+    let found = (0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
+    let (seed, failure) = found.ok_or_else(|| format!("not found in {SEEDS} seeds"))?;
+    match fails(seed, None) {
+        Some(other) => Err(format!("seed {seed} fails without the bug: {other}")),
+        None => Ok(format!("seed {seed}, {failure}")),
+    }
 }
 
 fn fails(seed: u64, bug: Option<InjectedBug>) -> Option<String> {
@@ -62,12 +63,11 @@ fn every_deliberate_bug_is_found() {
     set_hook(hook);
     let found = found.into_inner().expect("no search panics");
     for bug in &all {
-        match found.iter().find(|(other, _)| other == bug) {
-            Some((_, Some((seed, what)))) => println!("  {bug:?}: seed {seed}, {what}"),
-            _ => println!("  {bug:?}: not found in {SEEDS} seeds"),
+        if let Some((_, Ok(text) | Err(text))) = found.iter().find(|(other, _)| other == bug) {
+            println!("  {bug:?}: {text}");
         }
     }
-    let count = found.iter().filter(|(_, result)| result.is_some()).count();
+    let count = found.iter().filter(|(_, result)| result.is_ok()).count();
     println!("deliberate bugs found: {count} of {}", all.len());
     assert_eq!(count, all.len(), "a deliberate bug was not found");
 }

@@ -24,6 +24,8 @@ const DELETED: u64 = 1;
 const RETENTION_BYTES: u64 = 2_500;
 /// The first offset that the size limit keeps. It is within a batch.
 const RETAINED: u64 = 3;
+/// Reads after which the client sets the retention again.
+const RETENTION_READS: u32 = 500;
 /// Number of records that a consumer takes at once.
 const TAKEN: u32 = 2;
 
@@ -44,8 +46,8 @@ enum Step {
     /// Reads the first offset, which was deleted.
     PullDeleted,
     SetRetention,
-    /// Reads the first remaining offset until retention has deleted all that it may.
-    WaitForRetention,
+    /// Reads the first remaining offset until retention has deleted all that it may. Counts its reads.
+    WaitForRetention(u32),
     Delete,
     PublishAfterDelete,
     PullAfterDelete,
@@ -124,7 +126,7 @@ impl Lifecycle {
             Step::DeleteRecords => Request::DeleteRecords { topic, partition, before: DELETED },
             Step::SetRetention => Request::AlterTopic { name, id: topic.id, retention, partitions: 0 },
             Step::PullDeleted => publisher::pull(&topic, partition, StartPosition::Offset(0), 0, None),
-            Step::WaitForRetention => {
+            Step::WaitForRetention(_) => {
                 publisher::pull(&topic, partition, StartPosition::Offset(DELETED), 0, None)
             }
             Step::Delete => Request::DeleteTopic { name, id: topic.id },
@@ -251,9 +253,11 @@ impl Lifecycle {
                 );
                 Step::SetRetention
             }
-            (Step::SetRetention, Ok(Answer::Topic(_))) => Step::WaitForRetention,
-            (Step::WaitForRetention, Ok(Answer::Pulled { .. })) => Step::WaitForRetention,
-            (Step::WaitForRetention, Err(Error::OutOfRange { log_start, high_watermark, .. })) => {
+            (Step::SetRetention, Ok(Answer::Topic(_))) => Step::WaitForRetention(0),
+            // An attempt of an earlier step that had timed out may have replaced the retention since.
+            (Step::WaitForRetention(RETENTION_READS), Ok(Answer::Pulled { .. })) => Step::SetRetention,
+            (Step::WaitForRetention(reads), Ok(Answer::Pulled { .. })) => Step::WaitForRetention(reads + 1),
+            (Step::WaitForRetention(reads), Err(Error::OutOfRange { log_start, high_watermark, .. })) => {
                 let right = log_start <= RETAINED && high_watermark == RECORDS;
                 check!(
                     "retention keeps the newest records up to the limit",
@@ -261,7 +265,7 @@ impl Lifecycle {
                     "only the offsets {log_start} to {high_watermark} of {} remain",
                     self.name
                 );
-                if log_start < RETAINED { Step::WaitForRetention } else { Step::Delete }
+                if log_start < RETAINED { Step::WaitForRetention(reads) } else { Step::Delete }
             }
             // A repeated delete request may not find the topic.
             (Step::Delete, Ok(Answer::Topic(_)) | Err(Error::UnknownTopic)) => Step::PublishAfterDelete,
