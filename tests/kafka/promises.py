@@ -9,6 +9,8 @@ from history import Fault, History, Message, Stored
 
 # Faults and changes of the leader explain an inversion that is at most this far away.
 CONTEXT_SECONDS = 2
+# A client may report a change of the leader this long after it.
+REPORT_SECONDS = 1
 
 
 @dataclass(frozen=True)
@@ -77,11 +79,21 @@ def explain(history: History, faults: list[Fault], first: Stored, second: Stored
     return "\n      ".join(lines)
 
 
+def changes_broker(history: History, first: Stored, second: Stored) -> bool:
+    """Whether the client chose another broker while the two messages were in flight."""
+    begin = history.messages[second.number].sent_at
+    end = history.messages[first.number].finished_at or begin
+    return any(change.partition == first.partition and begin <= change.at <= end + REPORT_SECONDS for change in history.leaders)
+
+
 def check_order(history: History, stored: list[Stored], faults: list[Fault]) -> Iterator[Finding]:
     acknowledged = inversions([record for record in stored if history.messages[record.number].offset is not None])
     for pair in sorted(acknowledged | inversions(stored), key=lambda pair: pair[1].number):
         detail = explain(history, faults, *pair)
-        if pair in acknowledged:
+        if pair in acknowledged and not history.is_idempotent and changes_broker(history, *pair):
+            # Only sequences order the messages of two connections. Kafka would have refused the earlier one.
+            yield Finding("inversion between two connections", detail, is_violation=False)
+        elif pair in acknowledged:
             yield Finding("inversion of acknowledged messages", detail)
         else:
             # On Kafka too, a request on a connection that the client has closed may be stored late.
