@@ -20,7 +20,6 @@ EXPECTED = {
     r"valid: CreateTopics.*ReplicationFactor$": "it is the one that the hypercube has with enough peers",
     r"Produce.*LogStartOffset$": "producers only need it with UNKNOWN_PRODUCER_ID, and get it then",
     r"repeated: Produce.*LogAppendTime$": "Kafka returns the producer's time for a duplicate, and no time otherwise",
-    r"past: ListOffsets.*Timestamp$": "searches use the time of the leader",
     r"DescribeLogDirs.*(Size|Bytes)$": "a stored batch has 48 bytes more, and the size of the disk is not reported",
     r"Configs\[(retention\.ms|max\.message\.bytes|flush.*|message\.timestamp\.after.*|min\.insync.*)\]": "other defaults",
 }

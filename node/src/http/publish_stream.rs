@@ -163,8 +163,9 @@ impl PublishStream {
                         while let Some(frame) = frames.next_frame().map_err(io::Error::other)? {
                             bytes += frame.len();
                             bytes_since_yield += frame.len();
-                            in_flight.push(self.publish(appender, frame).await);
+                            // The batch has a reservation of its own.
                             (memory, begun) = (None, None);
+                            in_flight.push(self.publish(appender, frame).await);
                         }
                         let (batches, received) = (in_flight.len() - batches, bytes - bytes_before);
                         resume_at = self.connection.limits.rates.delay_stream(&self.broker, batches, received);
