@@ -18,6 +18,7 @@ use hcube_client::api::stream::{FrameReader, Publish, PublishResult};
 use hcube_client::api::topics::CreateTopic;
 use hcube_client::api::{Code, Problem, json, paths};
 use hcube_client::{Client, ClientBuilder, Name, Url};
+use hcube_core::topic::slot_of;
 use hyper::client::conn::http1;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -77,7 +78,7 @@ pub struct ProxiedHypercube {
     proxies: Vec<Proxy>,
     /// A client of the first peer, without proxies.
     pub direct: Client,
-    _peers: TestHypercube,
+    peers: TestHypercube,
 }
 
 pub fn topic() -> Name {
@@ -134,7 +135,7 @@ impl ProxiedHypercube {
             let peer = direct.only(url(peer.server.client_address())).unwrap();
             eventually("the peer knows the topic", async || peer.list_topics().await.unwrap().pop()).await;
         }
-        Self { shared, proxies, direct, _peers: peers }
+        Self { shared, proxies, direct, peers }
     }
 
     pub fn url(&self, vertex: usize) -> Url {
@@ -196,15 +197,16 @@ impl ProxiedHypercube {
         u16::from_str_radix(route.leader.unwrap().as_str(), 2).unwrap()
     }
 
-    /// One of these partitions that the first peer does not lead. It may lead all of them until the others have started.
+    /// One of these partitions that another peer than the first one leads, and will keep. Any peer may win the first election.
     pub async fn partition_of_another_peer(&self, partitions: u16) -> u16 {
-        for partition in (0..partitions).cycle().take(3_000) {
-            if self.leader(partition).await != 0 {
-                return partition;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("the first peer leads all partitions");
+        let meta = self.peers.peers[0].node.handle().unwrap().meta();
+        let preferred = |partition| {
+            let placement = meta.placement_of(slot_of(&topic(), partition, meta.slots).into()).unwrap();
+            meta.members[&placement.leader].vertex.0
+        };
+        let partition = (0..partitions).find(|partition| preferred(*partition) != 0).unwrap();
+        let leads = async || (self.leader(partition).await == preferred(partition)).then_some(partition);
+        eventually("the preferred leader leads", leads).await
     }
 
     /// Returns the values stored in a partition.
