@@ -18,6 +18,7 @@ use kacrab_protocol::generated::{
 use super::error;
 use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
+use super::topic_settings::is_exempt_from_compact_rules;
 use crate::service::broker::topic_ref;
 use crate::service::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::reader::partitions::read_concurrency;
@@ -125,8 +126,9 @@ async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: 
         if offset == LATEST { StartPosition::Latest } else { StartPosition::Offset(offset.cast_unsigned()) };
     let delete = |topic: Arc<Topic>| async move {
         let partition = existing_partition(&topic, index)?;
-        let settings = context.broker.handle.meta().typed_settings(topic.id);
-        if settings.compacts && !settings.deletes {
+        let meta = context.broker.handle.meta();
+        let settings = meta.typed_settings(topic.id);
+        if settings.compacts && !settings.deletes && !is_exempt_from_compact_rules(&meta, name) {
             let detail = format!("topic {name} has cleanup.policy=compact; add delete to it first");
             return Err(error::exactly(ErrorCode::PolicyViolation, detail));
         }

@@ -10,13 +10,15 @@ use hcube_core::limits::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MAX};
 use hcube_core::meta::settings::{
     CLEANUP_POLICY, MESSAGE_BYTES, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
 };
-use hcube_core::meta::{Annotations, StoredSettings, TypedSettings};
-use hcube_core::topic::Retention;
+use hcube_core::meta::{Annotations, Meta, StoredSettings, TypedSettings};
+use hcube_core::topic::{Name, Retention};
 
 use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas};
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
+/// An annotation beside a `cleanup.policy` that was set with Kafka's rules for `compact`.
+const COMPACT_RULES: &str = "hcube.compact-rules";
 
 /// Kafka's default for `max.message.bytes`.
 pub(super) const BATCH_BYTES_DEFAULT: usize = MESSAGE_BYTES_DEFAULT + 12;
@@ -164,6 +166,16 @@ impl DescribedSetting {
     }
 }
 
+/// Whether a topic got `compact` from a version that accepted messages without a key and deleted records. It still does, until
+/// its policy is set again.
+pub(super) fn is_exempt_from_compact_rules(meta: &Meta, name: &Name) -> bool {
+    meta.topic(name).is_some_and(|topic| lacks_compact_rules(meta.annotations(topic.id)))
+}
+
+fn lacks_compact_rules(annotations: &Annotations) -> bool {
+    TypedSettings::of(annotations).compacts && !annotations.contains_key(COMPACT_RULES)
+}
+
 /// The settings that were given to a topic.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TopicSettings(Annotations);
@@ -231,6 +243,9 @@ impl TopicSettings {
             return Err(refuse(format!("at most {MESSAGE_BYTES_MAX}")));
         }
         self.0.insert(name.to_owned(), parsed);
+        if name == CLEANUP_POLICY && lacks_compact_rules(&self.0) {
+            self.0.insert(COMPACT_RULES.to_owned(), "true".to_owned());
+        }
         Ok(())
     }
 
@@ -289,7 +304,17 @@ mod tests {
         settings.edit_list(CLEANUP_POLICY, "delete, compact", "").unwrap();
         let stored = settings.stored();
         assert_eq!(stored.retention.age_ms, Some(1000));
-        assert_eq!(stored.annotations, [(CLEANUP_POLICY.into(), "compact,delete".into())].into());
+        assert_eq!(stored.annotations[CLEANUP_POLICY], "compact,delete");
+        assert!(!stored.annotations.contains_key(RETENTION_MS));
+    }
+
+    #[test]
+    fn the_rules_of_compact_apply_to_an_older_topic_once_its_policy_is_set_again() {
+        let mut settings = TopicSettings([(CLEANUP_POLICY.into(), "compact".into())].into());
+        settings.set(MESSAGE_BYTES, Some("1000")).unwrap();
+        assert!(lacks_compact_rules(&settings.0));
+        settings.set(CLEANUP_POLICY, Some("compact")).unwrap();
+        assert!(!lacks_compact_rules(&settings.stored().annotations));
     }
 
     fn own_value(stored: StoredSettings, name: &str) -> Option<String> {

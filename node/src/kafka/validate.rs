@@ -13,7 +13,7 @@ use hcube_core::topic::Name;
 use kacrab_protocol::generated::ErrorCode;
 
 use super::error::exactly;
-use super::topic_settings::BATCH_BYTES_DEFAULT;
+use super::topic_settings::{BATCH_BYTES_DEFAULT, is_exempt_from_compact_rules};
 use crate::service::blocking::{run_blocking, run_expanding};
 use crate::service::broker::BrokerClient;
 use crate::service::caller::Caller;
@@ -65,7 +65,8 @@ pub(super) async fn validate(
         return too_large();
     }
     check_timestamps(topic, settings, &records)?;
-    if settings.compacts && !records.have_keys {
+    if settings.compacts && !records.have_keys && !is_exempt_from_compact_rules(&broker.handle.meta(), topic)
+    {
         return Err(exactly(
             ErrorCode::InvalidRecord,
             format!("topic {topic} is compacted, so each message needs a key"),
