@@ -361,10 +361,11 @@ impl Peer {
     /// Serves records to another replica that catches up.
     pub(super) fn fetch_records(&mut self, id: CallId, shard: ShardId) {
         let Some(call) = self.calls.get(id) else { return };
-        let Request::FetchRecords { partition, from, end, .. } = call.request else { return };
+        let Request::FetchRecords { node, partition, from, end, .. } = call.request else { return };
         let requester =
             call.path.first().and_then(|vertex| self.meta.member_at(*vertex)).map(|member| member.node);
-        if !self.can_read(shard) {
+        // A request for a node that has left the cluster ends at another one, which may lack the records.
+        if node != self.node || !self.can_read(shard) {
             return self.finish(id, Err(Error::ReplicaNotFound));
         }
         let placement = self.meta.placement_of(shard);
@@ -372,6 +373,10 @@ impl Peer {
             self.shards.snapshot_progress(shard, replica);
         }
         let state = self.slots.get(&shard).and_then(|replica| replica.slot.partition(partition));
+        if state.is_none() && self.meta.topic_by_id(partition.0).is_some() {
+            // This replica is newer than the one that sent the snapshot.
+            return self.finish(id, Err(Error::ReplicaNotFound));
+        }
         // Skip records that retention has deleted, or all of them if the topic is deleted.
         let from = state.map_or(end, |state| state.log_start().max(from));
         if from >= end {
@@ -408,4 +413,21 @@ fn chunk_of(batches: &[StoredBatch]) -> Option<Chunk> {
         bytes: batches.iter().map(|stored| stored.batch.len() as u64).sum(),
         location: ChunkLocation::Log(0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{TestCluster, batch, publish};
+    use super::*;
+
+    #[test]
+    fn a_replica_that_lacks_records_does_not_report_them_as_deleted() {
+        let mut cluster = TestCluster::new(3);
+        let topic = cluster.create_topic("orders");
+        let (shard, leader) = cluster.slot_of(&topic);
+        let fetch = |node| Request::FetchRecords { node, shard, partition: (topic.id, 0), from: 0, end: 1 };
+        assert_eq!(cluster.request(leader, fetch(leader)).result, Err(Error::ReplicaNotFound));
+        cluster.request(leader, publish(&topic, batch(1, 0, 1))).result.unwrap();
+        assert_eq!(cluster.request(leader, fetch(NodeId(9))).result, Err(Error::ReplicaNotFound));
+    }
 }
