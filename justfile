@@ -20,6 +20,10 @@ test:
 quick:
     tests/run --quick
 
+# Runs the checks and tests that the changed files reach.
+changed:
+    tests/run --changed
+
 # Runs some stages of tests/run; `tests/run --list` lists them.
 stage +NAMES:
     tests/run {{ prepend("--stage ", NAMES) }}
