@@ -1,9 +1,11 @@
 //! A hypercube of nodes in this process, and an HTTP client.
 
+#[path = "../support/wait.rs"]
+mod wait;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use hcube_api::admin::PeerIdentity;
 use hcube_node::config::Secret;
@@ -14,8 +16,8 @@ use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The timeout of every condition. It is long because the machine may be busy.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub use wait::{TIMEOUT, eventually};
+
 /// The administration token of every node.
 pub const TOKEN: &str = "the token of these tests";
 
@@ -80,18 +82,6 @@ pub async fn send(request: RequestBuilder) -> Received {
     let response = request.timeout(TIMEOUT).send().await.expect("a response");
     let (status, headers) = (response.status().as_u16(), response.headers().clone());
     Received { status, headers, body: response.bytes().await.expect("a body").to_vec() }
-}
-
-/// Repeats an attempt until it returns a value. Panics after [`TIMEOUT`].
-pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(done) = attempt().await {
-            return done;
-        }
-        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 impl TestHypercube {

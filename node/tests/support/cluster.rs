@@ -1,8 +1,11 @@
 //! A hypercube of several nodes in one process, over loopback and real disks.
 
+#[path = "wait.rs"]
+mod wait;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hcube_broker::request::{Pull, StartPosition, StoredBatch, TopicRef};
 use hcube_broker::{Answer, Error, Request};
@@ -16,8 +19,8 @@ use hcube_node::config::Secret;
 use hcube_node::{BootstrapParams, Config, Handle, Node, NodeStartError};
 use tempfile::TempDir;
 
-/// Timeout for conditions, even on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub use wait::{TIMEOUT, eventually};
+
 /// Timeout of requests.
 pub const REQUEST_TIMEOUT_MS: u32 = 20_000;
 
@@ -59,18 +62,6 @@ pub fn refused_links(node: &Node) -> u32 {
     let text = node.metrics().text();
     let count = text.lines().find_map(|line| line.strip_prefix("hcube_links_refused_total "));
     count.unwrap().parse().unwrap()
-}
-
-/// Retries until the attempt succeeds.
-pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(done) = attempt().await {
-            return done;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{what} did not happen");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 impl NodeCluster {
