@@ -230,4 +230,13 @@ impl TestHypercube {
         assert_eq!(published.status, 200, "{}", published.text());
         published.json()["offset"].as_u64().unwrap()
     }
+
+    /// Repeats a pull until it returns `count` messages or more. A replica may be behind the last acknowledgement.
+    pub async fn pull_at_least(&self, vertex: usize, path: &str, count: usize) -> Vec<Value> {
+        eventually("the replicas have all messages", async || {
+            let pulled = send(self.get(vertex, path)).await.json();
+            pulled["messages"].as_array().filter(|messages| messages.len() >= count).cloned()
+        })
+        .await
+    }
 }

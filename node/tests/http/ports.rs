@@ -108,8 +108,7 @@ async fn many_connections_are_served_concurrently() {
         let published = publisher.await.unwrap();
         assert_eq!(published.status, 200, "{}", published.text());
     }
-    let pulled = send(cube.get(1, "/v1/topics/t/messages?limit=1000&wait=1000")).await.json();
-    assert_eq!(pulled["messages"].as_array().unwrap().len(), 300);
+    assert_eq!(cube.pull_at_least(1, "/v1/topics/t/messages?limit=1000", 300).await.len(), 300);
 }
 
 #[tokio::test(flavor = "multi_thread")]
