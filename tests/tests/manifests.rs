@@ -79,15 +79,9 @@ fn metrics_of_the_operator() -> Vec<RegisteredMetric> {
 }
 
 #[test]
-fn copies_in_the_chart_are_up_to_date() {
-    for (copy, original) in [
-        ("charts/hcube/files/crds/hypercubes.yaml", "deploy/crds/hypercubes.yaml"),
-        ("charts/hcube/files/crds/hypercubetopics.yaml", "deploy/crds/hypercubetopics.yaml"),
-        ("charts/hcube/files/crds/hypercubegrants.yaml", "deploy/crds/hypercubegrants.yaml"),
-        ("charts/hcube/files/rbac.yaml", "operator/rbac.yaml"),
-    ] {
-        assert!(text_of(copy) == text_of(original), "{copy} differs from {original}: run deploy/render");
-    }
+fn the_roles_in_the_chart_are_up_to_date() {
+    let (copy, original) = ("charts/hcube/files/rbac.yaml", "operator/rbac.yaml");
+    assert!(text_of(copy) == text_of(original), "{copy} differs from {original}: run deploy/render");
 }
 
 #[test]

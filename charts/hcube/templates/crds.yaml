@@ -1,4 +1,4 @@
-{{- /* The CRDs are templates, because helm never upgrades the folder "crds". files/crds is a copy of deploy/crds. */ -}}
+{{- /* The CRDs are templates, because helm never upgrades the folder "crds". */ -}}
 {{- if .Values.crds.install }}
 {{- $metadata := include "hcube.crdMetadata" . }}
 {{- range $path, $_ := .Files.Glob "files/crds/*.yaml" }}

@@ -1,4 +1,4 @@
-//! The YAML files in `deploy/crds`, which install the custom resources.
+//! The YAML files in `charts/hcube/files/crds`, which install the custom resources.
 
 use kube::CustomResourceExt;
 use serde::Serialize;
