@@ -28,7 +28,7 @@ install_nats() {
 
 install_kafka() {
     local key folder=$home/.new-kafka
-    install_command java default-jre-headless || return
+    install_command javac default-jdk-headless || return
     key=$(sha256sum <tests/bench/kafka/pom.xml)
     installed "$key" kafka && return
     install_command mvn maven || return

@@ -17,8 +17,6 @@ TOOLS = Path(os.environ["KAFKA_TOOLS"])
 HCUBE = os.environ.get("HCUBE_BIN", "hcube")
 # For JVMs that end before their optimizing compiler would pay off.
 SHORT_LIVED = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-# The options of Kafka's own start script.
-BROKER = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
 
 
 def java(*arguments: str, jars: str = "tools", options: list[str] = SHORT_LIVED) -> list[str]:
@@ -98,7 +96,7 @@ def hcube(peers: int) -> Iterator[Cluster]:
 
 
 @contextmanager
-def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
+def kafka(brokers: int) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as processes:
         cluster = Cluster("Kafka", [free_port() for _ in range(brokers)], Path(directory))
         controllers = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
@@ -115,6 +113,6 @@ def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
             }
             file = cluster.properties(f"broker-{number}", settings)
             run(java("kafka.tools.StorageTool", "format", "-t", "aGN1YmUtYmVuY2gtMDAwMQ", "-c", file))
-            processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file, options=options)))
+            processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file)))
         eventually("Kafka starts", lambda: len(cluster.admin().list_topics(timeout=200).brokers) == brokers)
         yield cluster

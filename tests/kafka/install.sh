@@ -8,7 +8,6 @@ install_kafka_tools() {
     install_command pip3 python3-pip
     install_command mvn maven default-jdk-headless
     install_command go golang-go
-    install_header librdkafka/rdkafka.h librdkafka-dev
     key=$(cat tests/kafka/{pom.xml,install.sh} | sha256sum)
     if [[ "$(cat "$KAFKA_TOOLS/key" 2>/dev/null)" != "$key" ]]; then
         echo "tests/kafka: downloading Kafka's tools" >&2
@@ -20,7 +19,6 @@ install_kafka_tools() {
         python3 -m pip install --quiet --target "$KAFKA_TOOLS/python" confluent-kafka==2.16.2
         printf '%s\n' "$key" >"$KAFKA_TOOLS/key"
     fi
-    javac -Xlint:all,-path -Werror -proc:none -cp "$KAFKA_TOOLS/tools/*" -d "$KAFKA_TOOLS/classes" tests/kafka/{.,members,numbered}/*.java
+    javac -Xlint:all,-path -Werror -proc:none -cp "$KAFKA_TOOLS/tools/*" -d "$KAFKA_TOOLS/classes" tests/kafka/{members,numbered}/*.java
     go -C tests/kafka build -buildvcs=false -o "$KAFKA_TOOLS/bin/" ./...
-    cc -O2 -Wall -Wextra -Werror -o "$KAFKA_TOOLS/bin/producer" tests/kafka/producer.c -lrdkafka
 }

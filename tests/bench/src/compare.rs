@@ -11,8 +11,9 @@ use crate::options::Options;
 use crate::pages;
 use crate::report::{ComparisonReport, WrittenReport, print, print_progress};
 use crate::run::{Contender, RunPlan, all};
+use crate::systems::client_crate::ClientCrate;
 use crate::systems::hcube::Hcube;
-use crate::systems::http::HcubeHttp;
+use crate::systems::http::PlainHttp;
 use crate::systems::local::LocalLauncher;
 
 /// File system type of tmpfs (statfs(2)), where a sync is free.
@@ -24,13 +25,13 @@ pub fn ours(options: &Options) -> Vec<Box<dyn Contender>> {
     let launcher = LocalLauncher { program: options.hcube.clone(), tls: false };
     let with_tls = LocalLauncher { tls: true, ..launcher.clone() };
     let mut contenders: Vec<Box<dyn Contender>> = vec![
-        Box::new(Hcube { name: "hcube", launcher: launcher.clone() }),
-        Box::new(Hcube { name: "hcube-tls", launcher: with_tls }),
-        Box::new(HcubeHttp(launcher)),
+        Box::new(Hcube { name: "hcube", launcher: launcher.clone(), clients: ClientCrate }),
+        Box::new(Hcube { name: "hcube-tls", launcher: with_tls, clients: ClientCrate }),
+        Box::new(Hcube { name: "hcube-http", launcher, clients: PlainHttp }),
     ];
     if let Some(program) = options.baseline.clone() {
         let launcher = LocalLauncher { program, tls: false };
-        contenders.push(Box::new(Hcube { name: "hcube-baseline", launcher }));
+        contenders.push(Box::new(Hcube { name: "hcube-baseline", launcher, clients: ClientCrate }));
     }
     contenders
 }
@@ -62,7 +63,12 @@ pub fn compare(
         "{} is in memory, where a sync costs nothing; set TMPDIR to a directory on a disk",
         held.path().display()
     );
-    let plan = RunPlan { scale: options.scale(), workloads: options.chosen(), dir: held.path().to_owned() };
+    let plan = RunPlan {
+        scale: options.scale(),
+        workloads: options.chosen(),
+        dir: held.path().to_owned(),
+        kafka_jars: options.kafka_jars.clone(),
+    };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let ended = runtime.block_on(until_interrupted(async {
         let limits = if options.no_machine { Vec::new() } else { limits(&plan.dir).await? };

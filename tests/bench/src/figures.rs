@@ -53,6 +53,7 @@ pub const METRICS: &[Metric] = &[
     more("w3-256", "W3 256 B", "msg/s"),
     more("w3-256-mb", "W3 256 B", "MB/s"),
     less("w3-256-written", "W3 256 B written to disk", PER_BYTE),
+    less("w3-256-cpu", "W3 256 B CPU time of the servers", "us/msg"),
     more("w3-1k-msgs", "W3 1 KiB", "msg/s"),
     more("w3-1k", "W3 1 KiB", "MB/s"),
     less("w3-1k-written", "W3 1 KiB written to disk", PER_BYTE),
@@ -83,6 +84,10 @@ pub const METRICS: &[Metric] = &[
     more("w10-ordered", "W10 1 consumer, ordered, 10,000 messages a pull", "msg/s"),
     less("w10-p50", "W10 delivery from an idle queue p50", "ms"),
     less("w10-p99", "W10 delivery from an idle queue p99", "ms"),
+    more("w11", "W11 Java, 1 topic", "msg/s"),
+    less("w11-p99", "W11 Java, 1 topic, p99", "ms"),
+    more("w11-many", "W11 Java, 100 topics", "msg/s"),
+    less("w11-many-p99", "W11 Java, 100 topics, p99", "ms"),
     less("others-cpu", "CPU time used by others", "%"),
 ];
 

@@ -40,7 +40,7 @@ pub struct Options {
     /// Path of the program hcube
     #[arg(long, env = "HCUBE_BIN", value_name = "FILE")]
     pub hcube: PathBuf,
-    /// Path of another build of hcube, which is measured as the system `hcube-baseline`
+    /// Path of another build of hcube, which is measured as the systems `hcube-baseline` and `hcube-kafka-baseline`
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,
     /// Path of the program nats-server

@@ -15,8 +15,8 @@ use crate::scale::{Workload, WorkloadScale};
 use crate::system::{Launcher, Mode, System};
 use crate::warm_up;
 use crate::workloads::{
-    batched, concurrent, failover, growth, live, many_topics, memory, one_in_flight, read_back,
-    topic_with_publisher, work_queue,
+    batched, concurrent, failover, growth, java_producer, live, many_topics, memory, one_in_flight,
+    read_back, topic_with_publisher, work_queue,
 };
 
 /// Number of servers in all workloads except W9.
@@ -29,6 +29,8 @@ pub struct RunPlan {
     pub workloads: Vec<Workload>,
     /// Parent directory for the data of the running servers.
     pub dir: PathBuf,
+    /// Directory with the jars of Kafka, for W11.
+    pub kafka_jars: Option<PathBuf>,
 }
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -115,7 +117,7 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
         }
         let began = Instant::now();
         let other_load = OtherLoad::begin(system.servers());
-        let measured = measure(&system, workload, &plan.scale, &storage).await;
+        let measured = measure(&system, workload, plan, &storage).await;
         // Measured before W7 kills a server: its CPU time would count as that of other processes.
         let share = other_load.percent(system.servers()).filter(|_| workload != Workload::W7);
         if let Some(share) = share {
@@ -150,9 +152,10 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
 async fn measure<S: System>(
     system: &S,
     workload: Workload,
-    scale: &WorkloadScale,
+    plan: &RunPlan,
     storage: &DataDisk,
 ) -> Result<Vec<Figure>> {
+    let scale = &plan.scale;
     match workload {
         Workload::W1 => one_in_flight::run(system, scale).await,
         Workload::W2 => concurrent::run(system, scale, storage).await,
@@ -162,6 +165,7 @@ async fn measure<S: System>(
         Workload::W6 => live::run(system, scale).await,
         Workload::W7 => failover::run(system, scale).await,
         Workload::W10 => work_queue::run(system, scale).await,
+        Workload::W11 => java_producer::run(system, scale, plan.kafka_jars.as_deref()).await,
         Workload::W8 | Workload::W9 => bail!("{workload:?} is measured elsewhere"),
     }
 }

@@ -27,11 +27,24 @@ pub enum Workload {
     W9,
     /// Consumers share a topic and acknowledge each message
     W10,
+    /// Kafka's Java producer publishes as fast as it can
+    W11,
 }
 
 impl Workload {
-    pub const ALL: [Self; 10] =
-        [Self::W1, Self::W2, Self::W3, Self::W4, Self::W5, Self::W6, Self::W7, Self::W8, Self::W9, Self::W10];
+    pub const ALL: [Self; 11] = [
+        Self::W1,
+        Self::W2,
+        Self::W3,
+        Self::W4,
+        Self::W5,
+        Self::W6,
+        Self::W7,
+        Self::W8,
+        Self::W9,
+        Self::W10,
+        Self::W11,
+    ];
 }
 
 /// Durations and sizes of the workloads.

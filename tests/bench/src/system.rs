@@ -72,6 +72,11 @@ pub trait System: Send + Sync + 'static {
 
     fn servers(&self) -> &Servers;
 
+    /// `bootstrap.servers`, if the servers speak Kafka's protocol.
+    fn kafka_hosts(&self) -> Option<String> {
+        None
+    }
+
     fn started(&self) -> Instant;
 
     /// Creates topics with one partition and three replicas (one replica with fewer than three servers). Waits until

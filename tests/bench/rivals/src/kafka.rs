@@ -199,6 +199,10 @@ impl System for Running {
         &self.servers
     }
 
+    fn kafka_hosts(&self) -> Option<String> {
+        Some(self.clients.hosts.clone())
+    }
+
     fn started(&self) -> Instant {
         self.started
     }

@@ -9,16 +9,20 @@ use anyhow::anyhow;
 use clap::Parser as _;
 use hcube_compare::compare::{compare, ours};
 use hcube_compare::options::Options;
+use hcube_compare::systems::hcube::Hcube;
 use hcube_compare::systems::local::LocalLauncher;
 
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
     let mut contenders = ours(&options);
     let mut absent = Vec::new();
-    contenders.push(Box::new(hcube_kafka::HcubeKafka {
-        launcher: LocalLauncher { program: options.hcube.clone(), tls: false },
-        linger_ms: options.kafka_linger_ms.to_string(),
-    }));
+    let builds =
+        [("hcube-kafka", Some(options.hcube.clone())), ("hcube-kafka-baseline", options.baseline.clone())];
+    for (name, program) in builds {
+        let Some(program) = program else { continue };
+        let clients = hcube_kafka::Librdkafka { linger_ms: options.kafka_linger_ms.to_string() };
+        contenders.push(Box::new(Hcube { name, launcher: LocalLauncher { program, tls: false }, clients }));
+    }
     for name in ["nats-default", "nats-sync"] {
         match &options.nats_server {
             Some(program) => contenders.push(Box::new(nats::Nats::new(name, program.clone()))),

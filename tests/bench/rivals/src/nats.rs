@@ -14,6 +14,7 @@ use async_nats::jetstream::stream::{Config, StorageType};
 use async_nats::{Client, ConnectOptions};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
+use hcube_compare::scale::Workload;
 use hcube_compare::servers::{ServerProcess, Servers, free_ports};
 use hcube_compare::system::{
     Each, GroupKind, Launcher, Mode, PublishClient, ReadClient, StartAt, System, WorkClient,
@@ -79,6 +80,10 @@ impl Launcher for Nats {
                 ),
             ),
         ]
+    }
+
+    fn unsupported(&self, workload: Workload) -> Option<&'static str> {
+        (workload == Workload::W11).then_some("that client needs Kafka's protocol")
     }
 
     async fn launch(&self, dir: &Path, peers: u16) -> Result<Running> {

@@ -1,77 +1,102 @@
-//! hcube through its client crate.
+//! A local hypercube as a system, with any kind of clients.
 
 use std::path::Path;
-use std::pin::Pin;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
-use bytes::Bytes;
-use hcube_client::api::groups::{GroupAcks, GroupOrder, LeaseId, PullGroup, PutGroup};
-use hcube_client::api::messages::Start as From;
-use hcube_client::{Client, Consumer, Name, Producer, Record};
 
 use super::local::{LocalHypercube, LocalLauncher};
 use crate::scale::Workload;
 use crate::servers::Servers;
-use crate::system::{
-    Each, GroupKind, Launcher, Mode, PublishClient, ReadClient, StartAt, System, WorkClient,
-};
+use crate::system::{GroupKind, Launcher, Mode, PublishClient, ReadClient, StartAt, System, WorkClient};
 
-/// Messages in flight for maximum throughput. The producer's buffer limits their bytes.
-const WINDOW: usize = 1 << 16;
+/// One kind of clients of a hypercube. The methods are those of [`Launcher`] and [`System`].
+pub trait HcubeClients: Clone + Send + Sync + 'static {
+    type Publisher: PublishClient;
+    type Reader: ReadClient;
+    type Worker: WorkClient;
 
-/// The columns `hcube`, `hcube-tls` and `hcube-baseline`.
-#[derive(Debug)]
-pub struct Hcube {
-    pub name: &'static str,
-    pub launcher: LocalLauncher,
+    fn settings(&self) -> Vec<(String, String)>;
+
+    fn unsupported(&self, workload: Workload) -> Option<&'static str>;
+
+    fn publisher(
+        &self,
+        hypercube: &LocalHypercube,
+        topics: &[String],
+        mode: Mode,
+    ) -> impl Future<Output = Result<Self::Publisher>> + Send;
+
+    fn reader(
+        &self,
+        hypercube: &LocalHypercube,
+        topic: &str,
+        start: StartAt,
+    ) -> impl Future<Output = Result<Self::Reader>> + Send;
+
+    fn worker(
+        &self,
+        hypercube: &LocalHypercube,
+        topic: &str,
+        kind: GroupKind,
+    ) -> impl Future<Output = Result<Self::Worker>> + Send;
 }
 
-impl Launcher for Hcube {
-    type System = HcubeSystem;
+/// A column for hcube.
+#[derive(Debug)]
+pub struct Hcube<C> {
+    pub name: &'static str,
+    pub launcher: LocalLauncher,
+    pub clients: C,
+}
+
+impl<C: HcubeClients> Launcher for Hcube<C> {
+    type System = HcubeSystem<C>;
 
     fn name(&self) -> &'static str {
         self.name
     }
 
     fn settings(&self) -> Vec<(String, String)> {
-        vec![
-            ("version".into(), self.launcher.version()),
-            (
-                "servers".into(),
-                format!(
-                    "`hcube local up{}`, defaults: three replicas, acknowledged when synced on two",
-                    if self.launcher.tls { " --tls" } else { "" }
-                ),
-            ),
-            ("publishing".into(), "`Producer`, defaults; without a timer".into()),
-            ("reading".into(), "`Consumer`, defaults".into()),
-        ]
+        let tls = if self.launcher.tls { " --tls" } else { "" };
+        let servers =
+            format!("`hcube local up{tls}`, defaults: three replicas, acknowledged when synced on two");
+        let mut settings = vec![("version".into(), self.launcher.version()), ("servers".into(), servers)];
+        settings.extend(self.clients.settings());
+        settings
     }
 
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
         let is_compared =
             matches!(workload, Workload::W1 | Workload::W2 | Workload::W3 | Workload::W5 | Workload::W6);
-        (self.launcher.tls && !is_compared).then_some("TLS is measured for the rates of messages only")
+        if self.launcher.tls && !is_compared {
+            return Some("TLS is measured for the rates of messages only");
+        }
+        self.clients.unsupported(workload)
     }
 
-    async fn launch(&self, dir: &Path, peers: u16) -> Result<HcubeSystem> {
-        Ok(HcubeSystem { hypercube: self.launcher.start(dir, peers).await? })
+    async fn launch(&self, dir: &Path, peers: u16) -> Result<HcubeSystem<C>> {
+        Ok(HcubeSystem { hypercube: self.launcher.start(dir, peers).await?, clients: self.clients.clone() })
     }
 }
 
 #[derive(Debug)]
-pub struct HcubeSystem {
+pub struct HcubeSystem<C> {
     hypercube: LocalHypercube,
+    clients: C,
 }
 
-impl System for HcubeSystem {
-    type Publisher = HcubeProducers;
-    type Reader = HcubeReader;
-    type Worker = HcubeWorker;
+impl<C: HcubeClients> System for HcubeSystem<C> {
+    type Publisher = C::Publisher;
+    type Reader = C::Reader;
+    type Worker = C::Worker;
 
     fn servers(&self) -> &Servers {
         &self.hypercube.servers
+    }
+
+    fn kafka_hosts(&self) -> Option<String> {
+        Some(self.hypercube.hosts().join(","))
     }
 
     fn started(&self) -> Instant {
@@ -87,31 +112,16 @@ impl System for HcubeSystem {
         Ok(())
     }
 
-    async fn publisher(&self, topics: &[String], _mode: Mode) -> Result<HcubeProducers> {
-        let client = self.hypercube.connect()?;
-        let mut producers = Vec::with_capacity(topics.len());
-        for topic in topics {
-            producers.push(client.producer(&topic.parse()?).build().await?);
-        }
-        Ok(HcubeProducers(producers))
+    async fn publisher(&self, topics: &[String], mode: Mode) -> Result<C::Publisher> {
+        self.clients.publisher(&self.hypercube, topics, mode).await
     }
 
-    async fn reader(&self, topic: &str, start: StartAt) -> Result<HcubeReader> {
-        let from = match start {
-            StartAt::Earliest => From::Earliest,
-            StartAt::Latest => From::Latest,
-        };
-        Ok(HcubeReader(self.hypercube.connect()?.consumer(&topic.parse()?).from(from).build().await?))
+    async fn reader(&self, topic: &str, start: StartAt) -> Result<C::Reader> {
+        self.clients.reader(&self.hypercube, topic, start).await
     }
 
-    async fn worker(&self, topic: &str, kind: GroupKind) -> Result<HcubeWorker> {
-        let (client, topic, group) = (self.hypercube.connect()?, topic.parse()?, "workers".parse()?);
-        let order = match kind {
-            GroupKind::Queue => GroupOrder::None,
-            GroupKind::Ordered => GroupOrder::Partition,
-        };
-        client.put_group(&topic, &group, &PutGroup { order, ..PutGroup::default() }).await?;
-        Ok(HcubeWorker { client, topic, group, finished: Vec::new() })
+    async fn worker(&self, topic: &str, kind: GroupKind) -> Result<C::Worker> {
+        self.clients.worker(&self.hypercube, topic, kind).await
     }
 
     fn has_ordered_groups(&self) -> bool {
@@ -120,64 +130,5 @@ impl System for HcubeSystem {
 
     async fn leader(&self, topic: &str) -> Result<usize> {
         self.hypercube.leader(topic).await
-    }
-}
-
-/// One producer for each topic.
-#[derive(Debug)]
-pub struct HcubeProducers(Vec<Producer>);
-
-impl PublishClient for HcubeProducers {
-    type Delivery = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
-
-    fn window(&self, _payload_bytes: usize) -> usize {
-        WINDOW
-    }
-
-    async fn enqueue(&self, topic: usize, payload: Bytes) -> Result<Self::Delivery> {
-        let delivery = self.0[topic].enqueue(Record { value: payload, ..Record::default() }).await?;
-        Ok(Box::pin(async move {
-            delivery.await?;
-            Ok(())
-        }))
-    }
-}
-
-/// A consumer that acknowledges messages with its next pull.
-#[derive(Debug)]
-pub struct HcubeWorker {
-    client: Client,
-    topic: Name,
-    group: Name,
-    finished: Vec<LeaseId>,
-}
-
-impl WorkClient for HcubeWorker {
-    async fn work(&mut self, max: usize, wait: Duration, each: Each<'_>) -> Result<()> {
-        let acks = GroupAcks { done: std::mem::take(&mut self.finished), ..GroupAcks::default() };
-        let pull = PullGroup {
-            max_bytes: 8 << 20,
-            ..PullGroup::new(max.try_into()?, wait.as_millis().try_into()?, acks)
-        };
-        let leased = self.client.pull_group(&self.topic, &self.group, &pull).await?;
-        leased.messages.iter().for_each(|message| each(&message.record.value));
-        self.finished.extend(leased.lease);
-        Ok(())
-    }
-
-    async fn finish(self) -> Result<()> {
-        let acks = GroupAcks { done: self.finished, ..GroupAcks::default() };
-        self.client.acknowledge(&self.topic, &self.group, &acks).await?;
-        Ok(())
-    }
-}
-
-#[derive(Debug)]
-pub struct HcubeReader(Consumer);
-
-impl ReadClient for HcubeReader {
-    async fn read(&mut self, each: Each<'_>) -> Result<()> {
-        self.0.next_chunk().await?.iter().for_each(|message| each(&message.record.value));
-        Ok(())
     }
 }

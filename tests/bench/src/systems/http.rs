@@ -1,12 +1,10 @@
 //! hcube through plain HTTP: one message for each request, over keep-alive connections to all peers in turn.
 
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use http::Request;
 use http::header::{CONTENT_TYPE, HOST};
@@ -16,100 +14,50 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-use super::hcube::{HcubeReader, HcubeWorker};
-use super::local::{LocalHypercube, LocalLauncher};
+use super::client_crate::{HcubeReader, HcubeWorker};
+use super::hcube::HcubeClients;
+use super::local::LocalHypercube;
 use crate::scale::Workload;
-use crate::servers::Servers;
-use crate::system::{GroupKind, Launcher, Mode, PublishClient, StartAt, System};
+use crate::system::{GroupKind, Mode, PublishClient, StartAt};
 
-/// The column `hcube-http`.
-#[derive(Debug)]
-pub struct HcubeHttp(pub LocalLauncher);
+const ONLY_PUBLISHING: &str = "plain HTTP is measured for publishing only";
 
-impl Launcher for HcubeHttp {
-    type System = HttpSystem;
+/// The clients of the column `hcube-http`.
+#[derive(Debug, Clone, Copy)]
+pub struct PlainHttp;
 
-    fn name(&self) -> &'static str {
-        "hcube-http"
-    }
-
-    fn settings(&self) -> Vec<(String, String)> {
-        vec![
-            ("version".into(), self.0.version()),
-            ("servers".into(), "like hcube".into()),
-            (
-                "publishing".into(),
-                "one POST a message, HTTP/1.1, a kept-alive connection for each message in flight, connections \
-                 spread over all peers, leaders or not"
-                    .into(),
-            ),
-        ]
-    }
-
-    fn unsupported(&self, workload: Workload) -> Option<&'static str> {
-        match workload {
-            Workload::W1 | Workload::W2 | Workload::W4 => None,
-            _ => Some("plain HTTP is measured for publishing only"),
-        }
-    }
-
-    async fn launch(&self, dir: &Path, peers: u16) -> Result<HttpSystem> {
-        Ok(HttpSystem { hypercube: self.0.start(dir, peers).await? })
-    }
-}
-
-#[derive(Debug)]
-pub struct HttpSystem {
-    hypercube: LocalHypercube,
-}
-
-impl System for HttpSystem {
+impl HcubeClients for PlainHttp {
     type Publisher = Connections;
     type Reader = HcubeReader;
     type Worker = HcubeWorker;
 
-    fn servers(&self) -> &Servers {
-        &self.hypercube.servers
+    fn settings(&self) -> Vec<(String, String)> {
+        vec![(
+            "publishing".into(),
+            "one POST a message, HTTP/1.1, a kept-alive connection for each message in flight, connections \
+             spread over all peers, leaders or not"
+                .into(),
+        )]
     }
 
-    fn started(&self) -> Instant {
-        self.hypercube.started
+    fn unsupported(&self, workload: Workload) -> Option<&'static str> {
+        (!matches!(workload, Workload::W1 | Workload::W2 | Workload::W4)).then_some(ONLY_PUBLISHING)
     }
 
-    async fn create_topics(&self, names: &[String]) -> Result<()> {
-        self.hypercube.create_topics(names).await
-    }
-
-    async fn check_settings(&self) -> Result<()> {
-        Ok(())
-    }
-
-    async fn publisher(&self, topics: &[String], _mode: Mode) -> Result<Connections> {
-        let hosts = self.hypercube.endpoints.iter().map(|endpoint| {
-            let (_scheme, host) = endpoint.split_once("://").context("endpoints are URLs")?;
-            Ok(host.to_owned())
-        });
+    async fn publisher(&self, hypercube: &LocalHypercube, topics: &[String], _: Mode) -> Result<Connections> {
         let paths = topics.iter().map(|topic| format!("/v1/topics/{topic}/messages")).collect();
+        let hosts = hypercube.hosts();
         Ok(Connections {
-            inner: Arc::new(Inner {
-                hosts: hosts.collect::<Result<_>>()?,
-                paths,
-                opened: AtomicUsize::new(0),
-                idle: Mutex::default(),
-            }),
+            inner: Arc::new(Inner { hosts, paths, opened: AtomicUsize::new(0), idle: Mutex::default() }),
         })
     }
 
-    async fn reader(&self, _topic: &str, _start: StartAt) -> Result<HcubeReader> {
-        anyhow::bail!("plain HTTP is measured for publishing only")
+    async fn reader(&self, _: &LocalHypercube, _topic: &str, _: StartAt) -> Result<HcubeReader> {
+        bail!(ONLY_PUBLISHING)
     }
 
-    async fn worker(&self, _topic: &str, _kind: GroupKind) -> Result<HcubeWorker> {
-        anyhow::bail!("plain HTTP is measured for publishing only")
-    }
-
-    async fn leader(&self, topic: &str) -> Result<usize> {
-        self.hypercube.leader(topic).await
+    async fn worker(&self, _: &LocalHypercube, _topic: &str, _: GroupKind) -> Result<HcubeWorker> {
+        bail!(ONLY_PUBLISHING)
     }
 }
 

@@ -105,6 +105,12 @@ impl LocalHypercube {
         connect(&self.endpoints, self.tls_dir.as_deref())
     }
 
+    /// `HOST:PORT` of each peer.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        self.endpoints.iter().filter_map(|endpoint| Some(endpoint.split_once("://")?.1.to_owned())).collect()
+    }
+
     /// Creates topics with one partition.
     pub async fn create_topics(&self, names: &[String]) -> Result<()> {
         for some in names.chunks(AT_ONCE) {
