@@ -34,6 +34,7 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const GREATEST_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 
 pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData) -> ListOffsetsResponseData {
     let context = &context;
@@ -86,8 +87,11 @@ async fn find(
             EARLIEST | EARLIEST_LOCAL => return offset(StartPosition::Earliest).await,
             GREATEST_TIMESTAMP => TimeTarget::Greatest,
             from_ms @ 0.. => TimeTarget::From(from_ms),
-            // Positions in tiered storage.
-            _ => return Ok((-1, -1)),
+            LATEST_TIERED => return Ok((-1, -1)),
+            other => {
+                let detail = format!("there is no position {other}");
+                return Err(error::exactly(ErrorCode::UnsupportedVersion, detail));
+            }
         };
         let found = reader.find_time(partition, target).await?;
         Ok(found.map_or((-1, -1), |found| (found.offset.cast_signed(), found.timestamp_ms)))

@@ -112,13 +112,17 @@ async fn fetch(client: &mut KafkaClient, offset: i64) -> Bytes {
     FetchResponseData::read(&mut bytes, 12).unwrap().responses.remove(0).partitions.remove(0).records.unwrap()
 }
 
-/// Offset and timestamp.
-async fn find(client: &mut KafkaClient, timestamp_ms: i64) -> (i64, i64) {
+async fn list_offset(client: &mut KafkaClient, timestamp_ms: i64) -> ListOffsetsPartitionResponse {
     let partition = ListOffsetsPartition::default().with_timestamp(timestamp_ms);
     let topic = ListOffsetsTopic::default().with_name(KafkaString::from_static(TOPIC));
     let request = ListOffsetsRequestData::default().with_topics(vec![topic.with_partitions(vec![partition])]);
     let mut bytes = client.request(ApiKey::ListOffsets, 7, |out| request.write(out, 7).unwrap()).await;
-    let found = ListOffsetsResponseData::read(&mut bytes, 7).unwrap().topics.remove(0).partitions.remove(0);
+    ListOffsetsResponseData::read(&mut bytes, 7).unwrap().topics.remove(0).partitions.remove(0)
+}
+
+/// Offset and timestamp.
+async fn find(client: &mut KafkaClient, timestamp_ms: i64) -> (i64, i64) {
+    let found = list_offset(client, timestamp_ms).await;
     assert_eq!(found.error_code, 0);
     (found.offset, found.timestamp)
 }
@@ -161,6 +165,13 @@ async fn searches_find_the_record_by_the_time_of_its_producer() {
         cube.publish(0, TOPIC, "over HTTP").await;
         assert!(matches!(find(&mut client, 51).await, (7, timestamp_ms) if timestamp_ms >= before_ms));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_position_is_refused() {
+    let (_cube, mut client) = start(1, &[]).await;
+    assert_eq!(find(&mut client, -5).await, (-1, -1));
+    assert_eq!(ErrorCode::from(list_offset(&mut client, -6).await.error_code), ErrorCode::UnsupportedVersion);
 }
 
 #[tokio::test(flavor = "multi_thread")]
