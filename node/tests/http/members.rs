@@ -227,8 +227,7 @@ async fn a_drain_can_be_cancelled_and_ends_with_the_removal() {
         assert_eq!((&slot["state"], &slot["leaving"]), (&json!("settled"), &json!([])), "{slot}");
         assert_eq!(slot["replicas"].as_array().unwrap().len(), 1);
     }
-    let pulled = send(cube.get(0, "/v1/topics/t/messages")).await.json();
-    assert_eq!(pulled["messages"].as_array().unwrap().len(), 20);
+    assert_eq!(cube.pull_at_least(0, "/v1/topics/t/messages", 20).await.len(), 20);
     // The removed peer is not ready any more.
     eventually("the removed peer is not ready", async || {
         let ready = send(cube.get(2, "/readyz")).await;
@@ -284,8 +283,7 @@ async fn a_new_peer_gets_the_slots_of_the_plan() {
     let metrics = send(cube.get(0, "/metrics")).await.text();
     assert!(metrics.contains("hcube_members{state=\"up\"} 4\n"), "{metrics}");
     assert!(metrics.contains("hcube_slots_waiting 0\n"), "{metrics}");
-    let pulled = send(cube.get(3, "/v1/topics/t/messages")).await.json();
-    assert_eq!(pulled["messages"].as_array().unwrap().len(), 20);
+    assert_eq!(cube.pull_at_least(3, "/v1/topics/t/messages", 20).await.len(), 20);
 
     // A bootstrap request can be repeated at every peer, even after the hypercube has changed.
     for at in 0..4 {
@@ -393,6 +391,5 @@ async fn a_lost_peer_is_replaced_at_its_vertex() {
     })
     .await;
     assert_refused(&drain(cube, 0, 3).await, 410, "node-retired", "a replaced node");
-    let pulled = send(cube.get(2, "/v1/topics/t/messages")).await.json();
-    assert_eq!(pulled["messages"].as_array().unwrap().len(), 20);
+    assert_eq!(cube.pull_at_least(2, "/v1/topics/t/messages", 20).await.len(), 20);
 }

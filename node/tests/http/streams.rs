@@ -135,7 +135,7 @@ async fn a_subscription_with_frames_sends_whole_batches_and_a_last_problem() {
     let batch =
         cube.post(0, "/v1/topics/t/messages?partition=1").header("content-type", "application/x-ndjson");
     assert_eq!(send(batch.body(lines)).await.status, 200);
-    let first = send(cube.get(1, "/v1/topics/t/messages?limit=1")).await;
+    let first = send(cube.get(1, "/v1/topics/t/messages?limit=1&wait=10000")).await;
     let inside = first.header("hcube-next").to_owned();
     let subscription =
         cube.get(2, "/v1/topics/t/messages").header("accept", "application/vnd.hcube.batch-stream");
