@@ -48,6 +48,12 @@ content_of() {
     (cd "$here" && find "$@" -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c1-16)
 }
 
+# registry_answers: whether Docker's registry responds within a few seconds.
+registry_answers() {
+    install_command curl curl
+    [[ "$(curl -s -m 5 -o /dev/null -w '%{http_code}' https://registry-1.docker.io/v2/ || true)" == 401 ]]
+}
+
 # The Docker engine. A running engine is used as it is. If there is none, `up` starts its own, which shares no files with
 # others: its data is below $home, its sockets and process id below $run.
 
