@@ -1,12 +1,13 @@
-//! The HTTP servers of a node: the client port and the administration port.
+//! HTTP on the client port and on the administration port.
 //!
-//! [`hcube_api::openapi::endpoints`] lists all endpoints. [`client_api`] and [`admin`] have a handler for each. The ports are
-//! separate listeners with separate limits. Handlers parse requests, call the [`Service`](crate::service) and encode its results.
+//! [`hcube_api::openapi::endpoints`] lists all endpoints. [`client_api`] and [`admin`] have a handler for each. Handlers parse
+//! requests, call the [`Service`] and encode its results.
 
 mod admin;
 mod body;
 mod client_api;
 mod cluster;
+mod connection;
 mod console;
 mod content_encoding;
 mod context;
@@ -14,7 +15,6 @@ mod error;
 mod groups;
 mod host;
 mod kafka_groups;
-mod listen;
 mod origin;
 mod publish;
 mod publish_stream;
@@ -22,117 +22,26 @@ mod publishers;
 mod pull;
 mod record;
 mod response;
-mod router;
-mod socket;
+pub(crate) mod router;
 mod subscribe;
-mod tls;
 mod topics;
+mod upgrade;
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-
-use crate::Node;
+pub(crate) use self::connection::{HttpConnection, Version, refuse};
+pub(crate) use self::host::Hosts;
 use crate::kafka::Coordinators;
-use crate::service::admission::Senders;
-use crate::service::phase::{self, Phase};
-use crate::service::{Service, ready};
-use host::Hosts;
-use listen::Listener;
-use tls::HttpTls;
-
-pub use crate::service::shared_hosts::SharedHost;
-pub use crate::service::{AccessConfig, Config};
-
-/// How long a graceful shutdown waits for requests in flight.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::port_tls::PortTls;
+use crate::service::Service;
 
 /// What the handlers of both ports share.
 #[derive(Debug)]
-struct AppState {
-    service: Arc<Service>,
-    hosts: Hosts,
+pub(crate) struct AppState {
+    pub service: Arc<Service>,
+    pub hosts: Hosts,
     /// Of Kafka's consumer groups.
-    coordinators: Arc<Coordinators>,
+    pub coordinators: Arc<Coordinators>,
     /// `None` if this peer does not use TLS.
-    tls: Option<HttpTls>,
-}
-
-/// The running HTTP servers of both ports.
-#[derive(Debug)]
-pub struct Server {
-    client_address: SocketAddr,
-    admin_address: SocketAddr,
-    phases: watch::Sender<Phase>,
-    tasks: JoinSet<()>,
-}
-
-impl Server {
-    /// Starts serving a node at these addresses. Port 0 selects a free port.
-    ///
-    /// # Errors
-    /// If an address cannot be bound, or the certificate authority cannot be used.
-    pub async fn start(
-        node: Arc<Node>,
-        config: Config,
-        client: SocketAddr,
-        admin: SocketAddr,
-    ) -> io::Result<Self> {
-        let bind = |address: SocketAddr| {
-            let failure = |error: io::Error| {
-                io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
-            };
-            hcube_process::listen(address).map_err(failure)
-        };
-        let (client, admin) = (bind(client)?, bind(admin)?);
-        let (client_address, admin_address) = (client.local_addr()?, admin.local_addr()?);
-        let phases = watch::Sender::new(Phase::Serving);
-        let shared = config.shared_hosts.iter().chain(&config.announced_address).map(SharedHost::host);
-        let hosts = Hosts::new(config.hosts.iter().map(String::as_str).chain(shared));
-        let tls = match &node.config().tls_dir {
-            Some(dir) => Some(HttpTls::load(dir, &node, &config.access, &hosts).map_err(io::Error::other)?),
-            None => None,
-        };
-        let service = Arc::new(Service::new(node, config, phases.subscribe()));
-        let mut tasks = JoinSet::new();
-        tasks.spawn(ready::watch(Arc::clone(&service), phases.clone()));
-        if let Some(tls) = &tls {
-            tasks.spawn(tls.clone().renew(Arc::clone(&service)));
-        }
-        let coordinators = Arc::<Coordinators>::default();
-        tasks.spawn(Arc::clone(&coordinators).maintain(Arc::clone(&service)));
-        let app = Arc::new(AppState { service, hosts, coordinators, tls });
-        let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
-        tasks.spawn(client.run(router::client(Arc::clone(&app))));
-        let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));
-        tasks.spawn(admin.run(router::admin(app)));
-        tracing::info!(client = %client_address, admin = %admin_address, "serving HTTP");
-        Ok(Self { client_address, admin_address, phases, tasks })
-    }
-
-    /// The address of the client port.
-    #[must_use]
-    pub fn client_address(&self) -> SocketAddr {
-        self.client_address
-    }
-
-    /// The address of the administration port.
-    #[must_use]
-    pub fn admin_address(&self) -> SocketAddr {
-        self.admin_address
-    }
-
-    /// Closes the listeners, waits for requests in flight until the shutdown timeout, and closes all connections.
-    pub async fn shutdown(mut self) {
-        phase::enter(&self.phases, Phase::Closing);
-        let all = async { while self.tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
-            tracing::warn!(timeout = ?SHUTDOWN_TIMEOUT, "shutdown timeout: closing requests in flight");
-        }
-        self.tasks.shutdown().await;
-    }
+    pub tls: Option<PortTls>,
 }

@@ -46,7 +46,7 @@ fn machine_bytes(meminfo: &str) -> Option<usize> {
 mod tests {
     use super::*;
     use crate::config::Secret;
-    use crate::{Config, http};
+    use crate::{Config, server};
 
     const MEMINFO: (&str, &str) = ("/proc/meminfo", "MemTotal:    4194304 kB\nMemFree:    7 kB\n");
 
@@ -82,7 +82,7 @@ mod tests {
         let memory = 256 << 20;
         let secret = Secret::new(b"0123456789abcdef").unwrap();
         let node = Config::new("", secret.clone(), secret).fit_memory(memory);
-        let http = http::Config::default().fit_memory(memory);
+        let http = server::Config::default().fit_memory(memory);
         let of_clients = http.body_bytes_max + http.response_bytes_max + http.chunk_bytes_max;
         assert!(of_clients + node.request_bytes_max + 2 * node.link_bytes_max < memory / 2);
         assert!(node.check().is_ok());

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::auth::trusted_issuers;
 use crate::config::{self, Secret};
-use crate::http::{self, AccessConfig, Server};
 use crate::own_addresses::is_address;
+use crate::server::{self, AccessConfig, Server};
 use crate::{Config, Node, memory_limit};
 
 /// How long the process waits for blocked threads when it exits.
@@ -84,10 +84,10 @@ pub struct Args {
     /// not that of this peer. Kafka clients that call one do not connect to any other address. With an IP address in the list,
     /// all Kafka clients that call any IP address get that one
     #[arg(long, env = "HCUBE_SHARED_HOSTS", value_name = "HOST[:PORT]", value_delimiter = ',')]
-    pub shared_host: Vec<http::SharedHost>,
+    pub shared_host: Vec<server::SharedHost>,
     /// Address that Kafka clients get instead of the shared host that they have called
     #[arg(long, env = "HCUBE_ANNOUNCED_ADDRESS", value_name = "HOST:PORT")]
-    pub announced_address: Option<http::SharedHost>,
+    pub announced_address: Option<server::SharedHost>,
     /// Partitions of a topic that a Kafka client creates without a number, as `num.partitions` of Kafka
     #[arg(long, env = "HCUBE_KAFKA_PARTITIONS", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::PARTITIONS_MAX)))]
     pub kafka_partitions: u16,
@@ -114,7 +114,7 @@ impl Args {
     ///
     /// # Errors
     /// If a file cannot be read, or is readable by other users.
-    pub fn config(&self) -> anyhow::Result<(Config, http::Config)> {
+    pub fn config(&self) -> anyhow::Result<(Config, server::Config)> {
         // Not part of `Config::check`, so that tests can simulate a version with a newer feature level.
         if !(feature::OLDEST..=feature::NEWEST).contains(&self.feature_level) {
             return Err(config::Error::FeatureLevel(self.feature_level).into());
@@ -140,13 +140,13 @@ impl Args {
             namespace: self.home_namespace.clone(),
             issuers: trusted_issuers(self.audience.as_deref(), self.issuers.as_deref())?,
         };
-        let http = http::Config {
+        let http = server::Config {
             hosts: self.host.clone(),
             shared_hosts: self.shared_host.clone(),
             announced_address: self.announced_address.clone().filter(|address| !address.host().is_empty()),
             access,
             kafka_partitions: self.kafka_partitions,
-            ..http::Config::default()
+            ..server::Config::default()
         };
         Ok(match memory_limit::read() {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
@@ -200,7 +200,7 @@ pub fn main_with(args: &Args) -> anyhow::Result<()> {
 /// If the data directory cannot be locked or read, or an address is in use.
 pub async fn run(
     config: Config,
-    http: http::Config,
+    http: server::Config,
     shutdown_delay: Duration,
     end: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use hcube_core::limits;
 
 /// The numbers in the rows of `docs/limits.md`.
 fn documented() -> Vec<(&'static str, u64)> {
-    let http = hcube_node::http::Config::default();
+    let http = hcube_node::server::Config::default();
     vec![
         ("peers", limits::PEERS_MAX.into()),
         ("slots, set at the creation", limits::SLOTS_MAX.into()),

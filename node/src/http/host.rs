@@ -9,7 +9,7 @@ use http::{HeaderMap, Uri};
 
 /// Host names and addresses of this peer.
 #[derive(Debug, Clone)]
-pub(super) struct Hosts(BTreeSet<String>);
+pub(crate) struct Hosts(BTreeSet<String>);
 
 impl Hosts {
     /// Accepts `localhost` and the configured hosts. Ports are ignored.

@@ -27,7 +27,7 @@ use super::body::{Response, receive_timeout};
 use super::context::{ConnectionContext, PublishStream};
 use super::record::RequestRecord;
 use super::response;
-use super::socket::{ClientSocket, WRITE_TIMEOUT, into_socket};
+use super::upgrade::into_socket;
 use crate::service::Service;
 use crate::service::append::{OrderedAppender, publish_target};
 use crate::service::blocking::run_blocking;
@@ -35,6 +35,7 @@ use crate::service::broker::BrokerClient;
 use crate::service::caller::PUBLISH;
 use crate::service::limits::ConnectionRequest;
 use crate::service::phase::{Phase, closed};
+use crate::socket::{ClientSocket, WRITE_TIMEOUT};
 
 /// The stream is not read while this many of its batches are in flight.
 const IN_FLIGHT_MAX: usize = 1024;

@@ -22,7 +22,7 @@ use super::response;
 use super::{AppState, admin, client_api};
 
 /// The client port.
-pub(super) fn client(app: Arc<AppState>) -> Router {
+pub(crate) fn client(app: Arc<AppState>) -> Router {
     router(Port::Client, move |connection, endpoint, request| {
         let app = Arc::clone(&app);
         async move { client_api::serve(&app, &connection, endpoint, request).await }
@@ -30,7 +30,7 @@ pub(super) fn client(app: Arc<AppState>) -> Router {
 }
 
 /// The administration port.
-pub(super) fn admin(app: Arc<AppState>) -> Router {
+pub(crate) fn admin(app: Arc<AppState>) -> Router {
     router(Port::Admin, move |connection, endpoint, request| {
         let app = Arc::clone(&app);
         async move { admin::serve(&app, &connection, endpoint, request).await }

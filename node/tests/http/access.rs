@@ -5,7 +5,7 @@ use std::time::Duration;
 use hcube_api::openapi::{Endpoint, Operation, Port, endpoints};
 use hcube_api::stream::PROTOCOL;
 use hcube_core::ids::ProducerId;
-use hcube_node::http::{AccessConfig, Config};
+use hcube_node::server::{AccessConfig, Config};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

@@ -1,6 +1,6 @@
 //! The web console is served without a token, but its data is not.
 
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use reqwest::Method;
 
 use crate::harness::{TOKEN, TestHypercube, send};

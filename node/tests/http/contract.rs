@@ -72,7 +72,7 @@ async fn every_endpoint_is_served_as_documented() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_document_and_the_metrics_are_served_before_the_bootstrap() {
-    let cube = TestHypercube::unbootstrapped(1, hcube_node::http::Config::default()).await;
+    let cube = TestHypercube::unbootstrapped(1, hcube_node::server::Config::default()).await;
     let served = send(cube.get(0, "/openapi.json")).await;
     assert_eq!(served.json(), document(Port::Client));
     let metrics = send(cube.get(0, "/metrics")).await;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use hcube_api::stream::PROTOCOL;
 use hcube_core::ids::ProducerId;
 use hcube_core::topic::KAFKA_GROUPS;
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use kacrab_protocol::generated::ErrorCode;
 use reqwest::Method;
 use serde_json::json;

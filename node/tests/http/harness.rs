@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hcube_api::admin::PeerIdentity;
 use hcube_node::config::Secret;
-use hcube_node::http::{self, Server};
+use hcube_node::server::{self, Server};
 use hcube_node::{Config, Node};
 use hcube_tls::Authority;
 use reqwest::{Client, Method, RequestBuilder};
@@ -33,7 +33,7 @@ pub struct TestHypercube {
     /// The peers by vertex.
     pub peers: Vec<TestPeer>,
     pub client: Client,
-    http: http::Config,
+    http: server::Config,
     /// Directory with the data of the peers, and the certificate authority `ca.crt`.
     pub dir: TempDir,
     has_tls: bool,
@@ -86,11 +86,11 @@ pub async fn send(request: RequestBuilder) -> Received {
 
 impl TestHypercube {
     /// Starts peers that do not belong to a hypercube yet.
-    pub async fn unbootstrapped(count: u16, http: http::Config) -> Self {
+    pub async fn unbootstrapped(count: u16, http: server::Config) -> Self {
         Self::start_peers(count, http, None).await
     }
 
-    async fn start_peers(count: u16, http: http::Config, secured: Option<&dyn Fn(&Path)>) -> Self {
+    async fn start_peers(count: u16, http: server::Config, secured: Option<&dyn Fn(&Path)>) -> Self {
         // Tests also create clients without TLS settings.
         hcube_tls::install_provider();
         let dir = tempfile::tempdir().unwrap();
@@ -133,15 +133,15 @@ impl TestHypercube {
 
     /// Bootstraps a hypercube, and waits until all of its peers are ready.
     pub async fn new(count: u16) -> Self {
-        Self::with_config(count, http::Config::default()).await
+        Self::with_config(count, server::Config::default()).await
     }
 
-    pub async fn with_config(count: u16, http: http::Config) -> Self {
+    pub async fn with_config(count: u16, http: server::Config) -> Self {
         Self::unbootstrapped(count, http).await.bootstrapped().await
     }
 
     /// A hypercube whose peers use TLS and need tokens. `prepare` is called with each data directory.
-    pub async fn with_tls(count: u16, http: http::Config, prepare: impl Fn(&Path)) -> Self {
+    pub async fn with_tls(count: u16, http: server::Config, prepare: impl Fn(&Path)) -> Self {
         Self::start_peers(count, http, Some(&prepare)).await.bootstrapped().await
     }
 

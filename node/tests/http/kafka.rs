@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hcube_core::record::{Record, kafka};
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use hcube_tls::tokio_rustls::TlsConnector;
 use kacrab_protocol::generated::fetch_request::FetchTopic;
 use kacrab_protocol::generated::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use kacrab_protocol::generated::{
     ApiKey, ErrorCode, ListGroupsRequestData, ListGroupsResponseData, MetadataRequestData,
     MetadataResponseData,

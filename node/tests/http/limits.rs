@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

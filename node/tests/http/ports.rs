@@ -16,7 +16,7 @@ use crate::harness::{TOKEN, TestHypercube, send};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_without_the_token_gets_the_same_response() {
-    let cube = TestHypercube::unbootstrapped(1, hcube_node::http::Config::default()).await;
+    let cube = TestHypercube::unbootstrapped(1, hcube_node::server::Config::default()).await;
     let bootstrap = cube.bootstrap_request("00000000000000000000000000000042").await.to_string();
     let address = cube.peers[0].server.admin_address();
     let mut bodies = std::collections::BTreeSet::new();

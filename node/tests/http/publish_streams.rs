@@ -159,7 +159,7 @@ async fn a_stream_counts_as_a_connection_until_it_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_frames_are_limited_by_memory() {
-    let config = hcube_node::http::Config { body_bytes_max: 8 << 20, ..Default::default() };
+    let config = hcube_node::server::Config { body_bytes_max: 8 << 20, ..Default::default() };
     let cube = TestHypercube::with_config(1, config).await;
     cube.create("t", 1).await;
     let mut streams = Vec::new();

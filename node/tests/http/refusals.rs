@@ -149,7 +149,7 @@ async fn invalid_requests_of_consumers_have_their_code() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_without_a_hypercube_is_not_ready() {
-    let cube = TestHypercube::unbootstrapped(1, hcube_node::http::Config::default()).await;
+    let cube = TestHypercube::unbootstrapped(1, hcube_node::server::Config::default()).await;
     assert_eq!(send(cube.get(0, "/healthz")).await.status, 200);
     assert_eq!(send(cube.get(0, "/metrics")).await.status, 200);
     for path in ["/readyz", "/v1/topics", "/v1/cluster", MESSAGES] {

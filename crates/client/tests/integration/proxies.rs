@@ -118,7 +118,7 @@ impl ProxiedHypercube {
 
     async fn start_with(count: u16, partitions: u16, shared: Shared) -> Self {
         let shared = Arc::new(shared);
-        let mut peers = TestHypercube::unbootstrapped(count, hcube_node::http::Config::default()).await;
+        let mut peers = TestHypercube::unbootstrapped(count, hcube_node::server::Config::default()).await;
         let mut proxies = Vec::new();
         for (vertex, peer) in (0..).zip(&mut peers.peers) {
             let proxy = Proxy::start(vertex, peer.server.client_address(), Arc::clone(&shared));

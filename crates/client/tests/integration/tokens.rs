@@ -11,7 +11,7 @@ use hcube_client::{
     Admin, Client, ClientBuilder, Consumer, Error, Producer, Record, RenewableToken, Transport, Url,
 };
 use hcube_core::access::Verb;
-use hcube_node::http::Config;
+use hcube_node::server::Config;
 use sha2::{Digest as _, Sha256};
 
 use crate::harness::{TOKEN, TestHypercube};

@@ -10,7 +10,7 @@ use hcube_client::{Name, Record};
 use hcube_core::ids::{ClusterId, Vertex};
 use hcube_crd::names::CA_CERTIFICATE_KEY;
 use hcube_node::config::Secret as NodeSecret;
-use hcube_node::http::{Config as HttpConfig, Server};
+use hcube_node::server::{Config as HttpConfig, Server};
 use hcube_node::{Config, Node};
 use hcube_tls::Authority;
 use tempfile::TempDir;

@@ -1,4 +1,4 @@
-//! The socket under an HTTP connection, with or without TLS.
+//! The socket of a client, with or without TLS.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -9,38 +9,21 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use hcube_tls::tokio_rustls::server::TlsStream;
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
-use hyper_util::server::conn::auto::upgrade;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_io_timeout::TimeoutStream;
 
 use crate::core_runtime::CoreRuntime;
 
 /// A connection is closed when its client reads nothing for this long while data waits for it.
-pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The type that hyper reads from and writes to.
-pub(super) type HttpIo = TokioIo<Pin<Box<TimeoutStream<ReplayStream>>>>;
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The socket of a client.
 #[derive(Debug)]
-pub(super) enum ClientSocket {
+pub(crate) enum ClientSocket {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     /// The socket was taken out of its HTTP connection.
     Taken,
-}
-
-/// Takes the socket out of an upgraded HTTP/1.1 connection, with the bytes that were already read from it.
-///
-/// # Errors
-/// If the connection is not one of this server.
-pub(super) fn into_socket(upgraded: Upgraded) -> io::Result<(ClientSocket, Bytes)> {
-    let mut parts = upgrade::downcast::<HttpIo>(upgraded).map_err(|_| io::ErrorKind::Unsupported)?;
-    let stream = parts.io.inner_mut().as_mut().get_pin_mut().get_mut();
-    Ok((std::mem::replace(&mut stream.socket, ClientSocket::Taken), parts.read_buf))
 }
 
 impl ClientSocket {
@@ -114,9 +97,9 @@ impl AsyncWrite for ClientSocket {
     }
 }
 
-/// Returns `first` again before it reads from the socket. These bytes were read to detect the HTTP version.
+/// Returns `first` again before it reads from the socket. These bytes were read to detect the protocol.
 #[derive(Debug)]
-pub(super) struct ReplayStream {
+pub(crate) struct ReplayStream {
     pub first: Bytes,
     pub socket: ClientSocket,
 }

@@ -1,4 +1,4 @@
-//! The certificates of the HTTP ports.
+//! The certificates of the ports for clients and for administration.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,6 @@ use hcube_tls::tokio_rustls::TlsAcceptor;
 use hcube_tls::tokio_rustls::rustls::ClientConfig;
 use tokio::time::sleep;
 
-use super::host::Hosts;
 use crate::Node;
 use crate::service::phase::closed;
 use crate::service::{AccessConfig, Service};
@@ -19,21 +18,21 @@ use crate::service::{AccessConfig, Service};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(super) struct HttpTls {
+pub(crate) struct PortTls {
     pub acceptor: TlsAcceptor,
     certificates: Arc<PeerCertificates>,
 }
 
-impl HttpTls {
+impl PortTls {
     /// Makes a certificate for all host names of this peer.
     ///
     /// # Errors
     /// If the certificate authority cannot be used.
-    pub fn load(
+    pub fn load<'h>(
         authority: &Path,
         node: &Node,
         config: &AccessConfig,
-        hosts: &Hosts,
+        hosts: impl Iterator<Item = &'h str>,
     ) -> Result<Self, hcube_tls::Error> {
         let certificates = PeerCertificates::load(CertificateSource {
             authority: authority.to_owned(),
@@ -80,15 +79,15 @@ impl HttpTls {
 }
 
 /// The host names that the peer accepts, and its listen addresses.
-fn names(node: &Node, hosts: &Hosts) -> Vec<String> {
+fn names<'h>(node: &Node, hosts: impl Iterator<Item = &'h str>) -> Vec<String> {
     let listen = [node.config().client_listen.ip(), node.config().admin_listen.ip()];
     let listen = listen.iter().filter(|address| !address.is_unspecified()).map(ToString::to_string);
-    let names: BTreeSet<String> = hosts.names().map(str::to_owned).chain(listen).collect();
+    let names: BTreeSet<String> = hosts.map(str::to_owned).chain(listen).collect();
     names.into_iter().collect()
 }
 
-impl std::fmt::Debug for HttpTls {
+impl std::fmt::Debug for PortTls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("HttpTls(..)")
+        f.write_str("PortTls(..)")
     }
 }

@@ -1,0 +1,105 @@
+//! The two ports of a node: one for clients of HTTP and Kafka, and one for administration. Each has its own listener and limits.
+
+mod connection;
+mod listener;
+mod opening;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use self::listener::Listener;
+use crate::Node;
+use crate::http::{AppState, Hosts, router};
+use crate::kafka::Coordinators;
+use crate::port_tls::PortTls;
+use crate::service::admission::Senders;
+use crate::service::phase::{self, Phase};
+use crate::service::{Service, ready};
+
+pub use crate::service::shared_hosts::SharedHost;
+pub use crate::service::{AccessConfig, Config};
+
+/// How long a graceful shutdown waits for requests in flight.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The running listeners of both ports.
+#[derive(Debug)]
+pub struct Server {
+    client_address: SocketAddr,
+    admin_address: SocketAddr,
+    phases: watch::Sender<Phase>,
+    tasks: JoinSet<()>,
+}
+
+impl Server {
+    /// Starts serving a node at these addresses. Port 0 selects a free port.
+    ///
+    /// # Errors
+    /// If an address cannot be bound, or the certificate authority cannot be used.
+    pub async fn start(
+        node: Arc<Node>,
+        config: Config,
+        client: SocketAddr,
+        admin: SocketAddr,
+    ) -> io::Result<Self> {
+        let bind = |address: SocketAddr| {
+            let failure = |error: io::Error| {
+                io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
+            };
+            hcube_process::listen(address).map_err(failure)
+        };
+        let (client, admin) = (bind(client)?, bind(admin)?);
+        let (client_address, admin_address) = (client.local_addr()?, admin.local_addr()?);
+        let phases = watch::Sender::new(Phase::Serving);
+        let shared = config.shared_hosts.iter().chain(&config.announced_address).map(SharedHost::host);
+        let hosts = Hosts::new(config.hosts.iter().map(String::as_str).chain(shared));
+        let tls = match &node.config().tls_dir {
+            Some(dir) => {
+                Some(PortTls::load(dir, &node, &config.access, hosts.names()).map_err(io::Error::other)?)
+            }
+            None => None,
+        };
+        let service = Arc::new(Service::new(node, config, phases.subscribe()));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(ready::watch(Arc::clone(&service), phases.clone()));
+        if let Some(tls) = &tls {
+            tasks.spawn(tls.clone().renew(Arc::clone(&service)));
+        }
+        let coordinators = Arc::<Coordinators>::default();
+        tasks.spawn(Arc::clone(&coordinators).maintain(Arc::clone(&service)));
+        let app = Arc::new(AppState { service, hosts, coordinators, tls });
+        let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
+        tasks.spawn(client.run(router::client(Arc::clone(&app))));
+        let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));
+        tasks.spawn(admin.run(router::admin(app)));
+        tracing::info!(client = %client_address, admin = %admin_address, "serving HTTP");
+        Ok(Self { client_address, admin_address, phases, tasks })
+    }
+
+    /// The address of the client port.
+    #[must_use]
+    pub fn client_address(&self) -> SocketAddr {
+        self.client_address
+    }
+
+    /// The address of the administration port.
+    #[must_use]
+    pub fn admin_address(&self) -> SocketAddr {
+        self.admin_address
+    }
+
+    /// Closes the listeners, waits for requests in flight until the shutdown timeout, and closes all connections.
+    pub async fn shutdown(mut self) {
+        phase::enter(&self.phases, Phase::Closing);
+        let all = async { while self.tasks.join_next().await.is_some() {} };
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
+            tracing::warn!(timeout = ?SHUTDOWN_TIMEOUT, "shutdown timeout: closing requests in flight");
+        }
+        self.tasks.shutdown().await;
+    }
+}

@@ -1,0 +1,140 @@
+//! Accepts the connections of one port, within its limit.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use axum::Router;
+use futures_util::FutureExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, unconstrained};
+use tokio::time::{Instant, sleep};
+
+use super::connection::serve_connection;
+use crate::http::{AppState, refuse};
+use crate::service::admission::{ClientConnection, Senders};
+use crate::service::connection::ConnectionState;
+use crate::service::limits::PortLimits;
+use crate::service::phase::{Phase, closed};
+
+/// At the connection limit, a connection that has been idle for this long is closed for a new one.
+const EVICTABLE_AFTER: Duration = Duration::from_secs(2);
+/// Idle connections are listed at most this often, because that visits all connections.
+const LIST_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Listener {
+    socket: TcpListener,
+    /// The value of the label `port` in metrics.
+    port: &'static str,
+    senders: Senders,
+    limits: Arc<PortLimits>,
+    app: Arc<AppState>,
+    phases: watch::Receiver<Phase>,
+    /// The connections, and some that have ended.
+    states: Vec<Weak<ConnectionState>>,
+    /// Connections that were idle at `idle_since`; the last one has been idle for longest.
+    idle: Vec<Weak<ConnectionState>>,
+    idle_since: Option<Instant>,
+}
+
+impl Listener {
+    pub fn new(socket: TcpListener, senders: Senders, app: Arc<AppState>) -> Self {
+        let port = match senders {
+            Senders::Clients => "client",
+            Senders::Administrators => "admin",
+        };
+        let limits = Arc::new(PortLimits::new(&app.service.config));
+        let phases = app.service.phases.clone();
+        let (states, idle) = (Vec::new(), Vec::new());
+        Self { socket, port, senders, limits, app, phases, states, idle, idle_since: None }
+    }
+
+    /// Serves connections until the server shuts down, then waits until they have ended.
+    pub async fn run(mut self, router: Router) {
+        let mut connections = JoinSet::new();
+        let mut phases = self.phases.clone();
+        loop {
+            let accepted = tokio::select! {
+                accepted = self.socket.accept() => accepted,
+                Some(_ended) = connections.join_next() => continue,
+                () = closed(&mut phases) => break,
+            };
+            match accepted {
+                Ok((stream, remote)) => {
+                    self.accept(stream, remote.ip().to_canonical(), &mut connections, &router)
+                }
+                Err(error) => {
+                    // Most likely the limit of open files.
+                    tracing::warn!(%error, port = self.port, "cannot accept a connection");
+                    self.evict_idle();
+                    sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+        drop(self.socket);
+        while connections.join_next().await.is_some() {}
+    }
+
+    fn accept(&mut self, stream: TcpStream, remote: IpAddr, connections: &mut JoinSet<()>, router: &Router) {
+        let Ok(local) = stream.local_addr() else { return };
+        // Responses are written at once, so Nagle's algorithm would only delay them.
+        let _best_effort = stream.set_nodelay(true);
+        let mut permit = Box::pin(Arc::clone(&self.limits.connections).acquire_owned());
+        // The first poll takes a free permit or joins the queue. A later connection then cannot take the permit of the
+        // connection that is evicted here. `unconstrained`, because without budget the poll would do neither.
+        let free = unconstrained(permit.as_mut()).now_or_never();
+        if free.is_some() || self.evict_idle() {
+            let state = Arc::<ConnectionState>::default();
+            if self.states.len() == self.states.capacity() {
+                self.states.retain(|state| state.strong_count() > 0);
+            }
+            self.states.push(Arc::downgrade(&state));
+            let (limits, senders) = (Arc::clone(&self.limits), self.senders);
+            let client = ClientConnection { state, limits, senders, remote };
+            let (router, phases) = (router.clone(), self.phases.clone());
+            let (app, port) = (Arc::clone(&self.app), self.port);
+            connections.spawn(async move {
+                let permit = match free {
+                    Some(permit) => permit,
+                    None => permit.await,
+                };
+                let gauge = app.service.node.metrics().http.connection(port);
+                if serve_connection(&app, stream, local.ip(), client, router, phases).await.is_err() {
+                    app.service.node.metrics().http.aborted(port);
+                }
+                drop((permit, gauge));
+            });
+        } else if let Ok(permit) = Arc::clone(&self.limits.refusals).try_acquire_owned() {
+            self.app.service.node.metrics().http.refused(self.port);
+            let has_tls = self.app.tls.is_some();
+            connections.spawn(async move {
+                if !has_tls {
+                    refuse(stream).await;
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    /// Closes the connection that has been idle for longest. Returns false if none has been idle for [`EVICTABLE_AFTER`].
+    fn evict_idle(&mut self) -> bool {
+        if self.idle.is_empty() && self.idle_since.is_none_or(|listed| listed.elapsed() >= LIST_INTERVAL) {
+            self.states.retain(|state| state.strong_count() > 0);
+            let states = self.states.iter().filter_map(Weak::upgrade);
+            let mut idle: Vec<_> =
+                states.filter_map(|state| Some((state.idle()?, Arc::downgrade(&state)))).collect();
+            idle.retain(|(idle, _)| *idle >= EVICTABLE_AFTER);
+            idle.sort_by_key(|(idle, _)| *idle);
+            self.idle = idle.into_iter().map(|(_, state)| state).collect();
+            self.idle_since = Some(Instant::now());
+        }
+        while let Some(state) = self.idle.pop() {
+            // It may have had a request since it was listed.
+            if state.upgrade().is_some_and(|state| state.evict_if_idle(EVICTABLE_AFTER)) {
+                return true;
+            }
+        }
+        false
+    }
+}
