@@ -1,6 +1,6 @@
 //! Tests of the consumer: order, no gaps and no duplicates, despite faults.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hcube_client::api::messages::{PullQuery, Start};
 use hcube_client::api::{Code, Problem};
@@ -103,13 +103,12 @@ async fn a_paused_peer_is_replaced() {
     let record = |value: &str| Record { value: value.to_owned().into(), ..Record::default() };
     producer.send(record("20")).await.unwrap();
     cluster.pause(0);
-    let started = Instant::now();
-    producer.send(record("21")).await.unwrap();
+    // Each of them notices the pause on its own. The timeouts of a request and of a long poll are longer.
+    let limit = Duration::from_secs(10);
+    tokio::time::timeout(limit, producer.send(record("21"))).await.unwrap().unwrap();
     for consumer in &mut consumers {
-        assert_eq!(take(consumer, 2).await, offsets(0, 20..22));
+        assert_eq!(tokio::time::timeout(limit, take(consumer, 2)).await.unwrap(), offsets(0, 20..22));
     }
-    // The timeouts of a request and of a long poll are longer.
-    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
