@@ -18,6 +18,8 @@ use crate::limits::{HEADERS_MAX, MESSAGE_BYTES_MAX};
 
 /// Bytes that are decompressed at once, unless a record has more.
 const PIECE_BYTES: usize = 256 << 10;
+/// Bytes of a decompressed record: the largest message, and room for its lengths and deltas.
+const RECORD_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (64 << 10);
 
 /// The records that are not read yet.
 pub(in super::super) struct RecordReader {
@@ -79,7 +81,7 @@ impl RecordReader {
                         self.at = begin + length;
                         return Ok(begin..self.at);
                     }
-                    if length > MESSAGE_BYTES_MAX && self.decoder.is_some() {
+                    if length > RECORD_BYTES_MAX && self.decoder.is_some() {
                         return Err(KafkaBatchError::TooLarge);
                     }
                     length - rest.len()

@@ -288,6 +288,17 @@ mod compression {
     }
 
     #[test]
+    fn the_lengths_of_a_compressed_message_do_not_count_for_its_limit() {
+        let store = |bytes: usize| {
+            let batch = encoded(&[Record { value: vec![0; bytes].into(), ..Record::default() }]);
+            let sent = KafkaBatch::parse(compressed(3, &batch)).unwrap();
+            Batch::from_kafka(PRODUCER, &sent, DECOMPRESSED_BYTES_MAX).map(drop)
+        };
+        assert_eq!(store(MESSAGE_BYTES_MAX), Ok(()));
+        assert_eq!(store(MESSAGE_BYTES_MAX + 1), Err(KafkaBatchError::TooLarge.into()));
+    }
+
+    #[test]
     fn small_batches_that_become_huge_are_refused() {
         let many = encoded(&vec![Record { value: vec![0; 1000].into(), ..Record::default() }; 300]);
         // A record that only claims its length.
