@@ -74,15 +74,11 @@ impl Fleet {
         Ok(to)
     }
 
-    /// Starts or continues removing the highest vertices. Returns the target number of peers.
+    /// Starts or continues removing the highest vertices, also if they are still being added. Returns the target number of peers.
     pub fn shrink(&mut self, count: u16) -> anyhow::Result<u16> {
         let peers = self.cube().peers();
-        match self.state.resize {
-            Some(PendingResize::Shrink { to }) => return Ok(to),
-            Some(PendingResize::Grow { .. }) => {
-                bail!("peers are still being added; finish that first with `hcube local add`")
-            }
-            None => {}
+        if let Some(PendingResize::Shrink { to }) = self.state.resize {
+            return Ok(to);
         }
         let to = peers.checked_sub(count).filter(|to| *to > 0);
         let to =
@@ -309,7 +305,7 @@ mod tests {
         drop(growing);
         let mut again = Fleet::open(dir.path()).await.unwrap();
         assert_eq!(again.grow(1).await.unwrap(), 5, "the saved target is kept");
-        assert!(again.shrink(1).is_err());
+        assert_eq!(again.shrink(1).unwrap(), 2, "a removal ends the growth");
     }
 
     #[tokio::test]
