@@ -6,7 +6,7 @@ use hcube_api::topics::{NewTopic, Partitions, TopicDescription};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
 use hcube_cli_common::signals;
-use hcube_client::Client;
+use hcube_client::{Client, Message};
 use hcube_core::limits;
 use hcube_core::topic::Name;
 use indicatif::ProgressBar;
@@ -26,6 +26,10 @@ pub async fn run(
     anyhow::ensure!(from != to, "the two topics must be different");
     let client = connection.client()?;
     let source = snapshot::describe(&client, from).await?;
+    // The target is only created if the source can be read.
+    let patient = connection.patient_client()?;
+    let mut reader = SnapshotReader::new(&patient, &source).await?;
+    let first = reader.next_chunk().await?;
     let target = open_target(&client, &source, to, output).await?;
     let stored = target.messages();
     if stored != Some(0) && !append {
@@ -35,19 +39,19 @@ pub async fn run(
              delete the topic first with `hcube topic delete {to}`"
         );
     }
-    let client = connection.patient_client()?;
     let is_aligned = source.partitions.len() == target.partitions.len();
     let bar = output.progress_bar(source.messages(), "messages");
     let copied = tokio::select! {
-        copied = copy(&client, &source, to, is_aligned, &bar) => copied,
+        copied = copy(&patient, reader, first, to, is_aligned, &bar) => copied,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
+    // Finishing moves the bar to its end.
+    let count = bar.position();
     bar.finish_and_clear();
     copied.with_context(|| {
-        let begun = message_count(bar.position());
+        let begun = message_count(count);
         format!("the copy in {to} is incomplete, with about {begun}; delete the topic before you copy again")
     })?;
-    let count = bar.position();
     output.info(format_args!("{} copied from {from} to {to}", message_count(count)));
     if output.is_json() { output.json(&json!({ "from": from, "to": to, "messages": count })) } else { Ok(()) }
 }
@@ -74,22 +78,18 @@ async fn open_target(
     Ok(client.describe_topic(to).await?)
 }
 
+/// Copies `messages`, and then the rest of the reader.
 async fn copy(
     client: &Client,
-    from: &TopicDescription,
+    mut reader: SnapshotReader,
+    mut messages: Vec<Message>,
     to: &Name,
     is_aligned: bool,
     bar: &ProgressBar,
 ) -> anyhow::Result<()> {
-    let mut stored = SnapshotReader::new(client, from).await?;
     let producer = client.producer(to).message_bytes_max(limits::MESSAGE_BYTES_MAX).build().await?;
     let mut limit = SizeLimit::new(client, to, None).await?;
-    loop {
-        let messages = stored.next_chunk().await?;
-        if messages.is_empty() {
-            producer.close().await?;
-            return limit.finish().await;
-        }
+    while !messages.is_empty() {
         for message in messages {
             limit.make_room(&message.record).await?;
             // The buffer limits how far the reader can be ahead. `close` reports messages that fail.
@@ -100,5 +100,8 @@ async fn copy(
             };
             bar.inc(1);
         }
+        messages = reader.next_chunk().await?;
     }
+    producer.close().await?;
+    limit.finish().await
 }
