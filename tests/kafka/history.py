@@ -4,6 +4,8 @@ import time
 from dataclasses import dataclass, field
 
 BEGAN = time.monotonic()
+# The offset of a message whose own outcome was unknown, and which librdkafka acknowledged because the next one succeeded.
+UNKNOWN_OFFSET = -1
 
 
 def now() -> float:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from history import Fault, History, Message, Stored
+from history import UNKNOWN_OFFSET, Fault, History, Message, Stored
 
 # Faults and changes of the leader explain an inversion that is at most this far away.
 CONTEXT_SECONDS = 2
@@ -49,7 +49,7 @@ def check_storage(history: History, stored: list[Stored]) -> Iterator[Finding]:
             yield Finding("doubled", f"{describe(message)}, is at the partitions and offsets {found}")
         elif message.offset is not None and not found:
             yield Finding("lost", describe(message))
-        elif message.offset is not None and found != [(message.partition, message.offset)]:
+        elif message.offset not in (None, UNKNOWN_OFFSET) and found != [(message.partition, message.offset)]:
             yield Finding("misplaced", f"{describe(message)}, is at the partition and offset {found[0]}")
 
 

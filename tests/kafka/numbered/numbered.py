@@ -1,8 +1,8 @@
 """Publishes the numbers of its input with librdkafka: numbered.py PROPERTIES TOPIC
 
 Each line of the input is `PARTITION NUMBER`. The key of a message is `client.id`, and its value is the number.
-Prints `acknowledged NUMBER OFFSET` or `failed NUMBER ERROR`, and `leader PARTITION BROKER` when the client chooses a broker.
-Exits with 1 after a fatal error, and with 0 when the input has ended and all messages have an outcome.
+Prints `acknowledged NUMBER OFFSET` (-1 if unknown) or `failed NUMBER ERROR`, and `leader PARTITION BROKER` when the client chooses
+a broker. Exits with 1 after a fatal error, and with 0 when the input has ended and all messages have an outcome.
 """
 
 import logging
@@ -40,7 +40,8 @@ def delivered(number: str, error: KafkaError | None, message: Message) -> None:
     if error:
         report("failed", number, error.name())
     else:
-        report("acknowledged", number, message.offset())
+        offset = message.offset()
+        report("acknowledged", number, -1 if offset is None else max(offset, -1))
 
 
 def publish() -> None:

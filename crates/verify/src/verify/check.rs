@@ -146,18 +146,16 @@ fn check_acknowledged(
     let mut acknowledged = BTreeSet::new();
     for acked in &history.acked {
         let (key, id, offset) = (acked.key, acked.id, acked.offset);
-        match offsets.get(&(key, id)) {
-            None => {
-                violations.lost += 1;
-                violations
-                    .example(|| format!("{key}: record {id}, acknowledged at offset {offset}, is missing"));
-            }
-            Some(&at) if at != offset => {
-                violations.misplaced += 1;
-                violations
-                    .example(|| format!("{key}: record {id}, acknowledged at offset {offset}, is at {at}"));
-            }
-            Some(_) => {}
+        let stored = offsets.get(&(key, id));
+        if stored.is_none() {
+            violations.lost += 1;
+            let place = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+            violations.example(|| format!("{key}: record {id}, acknowledged{place}, is missing"));
+        }
+        let Some(offset) = offset else { continue };
+        if let Some(at) = stored.filter(|at| **at != offset) {
+            violations.misplaced += 1;
+            violations.example(|| format!("{key}: record {id}, acknowledged at offset {offset}, is at {at}"));
         }
         if !acknowledged.insert((key, offset)) {
             violations.misplaced += 1;
@@ -275,8 +273,11 @@ mod tests {
     fn valid_history(numbers: &[u64]) -> History {
         let seen: Vec<ReadRecord> =
             (0..).zip(numbers).map(|(offset, number)| ReadRecord { offset, id: Some(id(*number)) }).collect();
-        let acked =
-            (0..).zip(numbers).map(|(offset, number)| AckedRecord { id: id(*number), key: KEY, offset });
+        let acked = (0..).zip(numbers).map(|(offset, number)| AckedRecord {
+            id: id(*number),
+            key: KEY,
+            offset: Some(offset),
+        });
         let records = seen.len() as u64;
         History {
             acked: acked.collect(),
@@ -316,7 +317,16 @@ mod tests {
     #[test]
     fn a_missing_last_record_is_lost() {
         let mut history = valid_history(&[0, 1, 2]);
-        history.acked.push(AckedRecord { id: id(3), key: KEY, offset: 3 });
+        history.acked.push(AckedRecord { id: id(3), key: KEY, offset: Some(3) });
+        assert_only(&history, "lost", 1);
+    }
+
+    #[test]
+    fn a_record_that_was_acknowledged_without_an_offset_must_be_stored() {
+        let mut history = valid_history(&[0, 1, 2]);
+        history.acked[1].offset = None;
+        assert_eq!(check(&history).total(), 0);
+        history.acked.push(AckedRecord { id: id(3), key: KEY, offset: None });
         assert_only(&history, "lost", 1);
     }
 
@@ -360,9 +370,9 @@ mod tests {
     #[test]
     fn a_record_at_another_offset_is_misplaced() {
         let mut history = valid_history(&[0, 1]);
-        history.acked[1].offset = 5;
+        history.acked[1].offset = Some(5);
         assert_only(&history, "misplaced", 1);
-        history.acked[1].offset = 0;
+        history.acked[1].offset = Some(0);
         assert_only(&history, "misplaced", 2);
     }
 

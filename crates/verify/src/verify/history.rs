@@ -52,7 +52,8 @@ impl RecordId {
 pub struct AckedRecord {
     pub id: RecordId,
     pub key: PartitionKey,
-    pub offset: u64,
+    /// `None` if the record's own outcome was unknown, and librdkafka concluded it from the success of the next one.
+    pub offset: Option<u64>,
 }
 
 /// An acknowledgement for a Kafka producer without idempotence. `kcat` does not print which record it is for.

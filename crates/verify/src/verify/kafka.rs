@@ -84,7 +84,7 @@ impl KafkaProducer {
                 // An idempotent producer delivers the records of a partition in order.
                 let id = RecordId { producer, number: reports.acknowledged };
                 state.acknowledge(AckedRecord { id, key, offset });
-            } else {
+            } else if let Some(offset) = offset {
                 state.published().plain.entry(producer).or_default().push(PlainAck { key, offset, broker });
             }
             reports.acknowledged += 1;
@@ -187,11 +187,11 @@ fn start(addresses: &str, name: &Name, options: &[&str]) -> anyhow::Result<Child
     kcat.spawn().context("cannot start kcat; install it, for example with `apt-get install kcat`")
 }
 
-/// The offset and the broker in `% Message delivered to partition 0 (offset 7) on broker 1`.
-fn delivered(line: &str) -> Option<(u64, i32)> {
+/// The offset and the broker in `% Message delivered to partition 0 (offset 7) on broker 1`. An unknown offset is negative.
+fn delivered(line: &str) -> Option<(Option<u64>, i32)> {
     let (_, rest) = line.strip_prefix("% Message delivered to partition ")?.split_once("(offset ")?;
     let (offset, broker) = rest.split_once(") on broker ")?;
-    Some((offset.parse().ok()?, broker.trim().parse().ok()?))
+    Some((offset.parse::<i64>().ok()?.try_into().ok(), broker.trim().parse().ok()?))
 }
 
 /// A record in the format of [`KafkaReader::start`].
@@ -208,7 +208,14 @@ mod tests {
 
     #[test]
     fn lines_of_kcat_are_parsed() {
-        assert_eq!(delivered("% Message delivered to partition 3 (offset 71) on broker 1"), Some((71, 1)));
+        assert_eq!(
+            delivered("% Message delivered to partition 3 (offset 71) on broker 1"),
+            Some((Some(71), 1))
+        );
+        assert_eq!(
+            delivered("% Message delivered to partition 3 (offset -1001) on broker -1"),
+            Some((None, -1))
+        );
         assert_eq!(delivered("% Message delivery failed: timed out (offset 5)"), None);
         let id = RecordId { producer: 4, number: 2 };
         let line = format!("3 71 {}", id.to_value(40));

@@ -126,7 +126,9 @@ impl LoadProducer {
                         let state = Arc::clone(state);
                         outcomes.spawn(async move {
                             match delivery.await {
-                                Ok(ack) => state.acknowledge(AckedRecord { id, key, offset: ack.offset }),
+                                Ok(ack) => {
+                                    state.acknowledge(AckedRecord { id, key, offset: Some(ack.offset) })
+                                }
                                 Err(error) => state.fail(format!("{key}: {id}: {error}"), 1),
                             }
                         });

@@ -167,7 +167,7 @@ mod tests {
 
     fn report(violations: Violations, problems: Vec<String>, unacknowledged: u64) -> Report {
         let key = PartitionKey { topic: 0, partition: 3 };
-        let acked = vec![AckedRecord { id: RecordId { producer: 0, number: 0 }, key, offset: 0 }];
+        let acked = vec![AckedRecord { id: RecordId { producer: 0, number: 0 }, key, offset: Some(0) }];
         let acks = outage::Acks::from([(key, vec![10, 20, 30, 900, 910])]);
         let published =
             LoadResult { sent: 1, acked, acks, unacknowledged, ended_ms: 1000, ..LoadResult::default() };
