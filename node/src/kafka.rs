@@ -21,6 +21,7 @@ mod frame;
 mod gateway;
 mod group_state;
 mod groups;
+mod last_batches;
 mod log_dirs;
 mod login;
 mod maintenance;

@@ -20,6 +20,7 @@ use kacrab_protocol::generated::{
 };
 
 use super::error;
+use super::last_batches::LastBatches;
 use super::names::{TopicKey, existing_partition};
 use super::request::{KafkaContext, KafkaRequest};
 use super::validate::{parse_batch, validate};
@@ -31,6 +32,7 @@ use crate::service::broker::{BrokerClient, topic_ref};
 pub(super) struct ProducerConnection {
     appender: OrderedAppender,
     first_batches: Arc<Mutex<FirstBatches<(Name, i32)>>>,
+    last_batches: Arc<Mutex<LastBatches>>,
     opened: Instant,
 }
 
@@ -45,7 +47,12 @@ type Target = (Arc<Topic>, TypedSettings);
 
 impl ProducerConnection {
     pub fn new() -> Self {
-        Self { appender: OrderedAppender::new(), first_batches: Arc::default(), opened: Instant::now() }
+        Self {
+            appender: OrderedAppender::new(),
+            first_batches: Arc::default(),
+            last_batches: Arc::default(),
+            opened: Instant::now(),
+        }
     }
 
     /// Decodes a request, and sends its batches to the core. The next request of the connection must wait until that is done.
@@ -101,18 +108,28 @@ impl ProducerConnection {
         let now_ms = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
         let has_sequence = producer.id != ProducerId::NONE;
         let may_begin = has_sequence && self.first_batches().arrived(&partition, producer, now_ms);
+        let succession =
+            has_sequence.then(|| self.last_batches().arrived(&partition, producer, sent.records_count()));
         let appended = match target {
             Ok(target) => self.append(broker, target, index, (producer, sent), may_begin).await,
             Err(problem) => Err(problem.clone()),
         };
         let connection = self.clone();
         Box::pin(async move {
-            let response = match appended {
+            let mut response = match appended {
                 Ok(response) => response.await,
                 Err(problem) => refuse(index, &problem),
             };
-            if may_begin && !ErrorCode::from(response.error_code).is_retriable() {
-                connection.first_batches().ended(&partition, producer);
+            let Some(succession) = succession else { return response };
+            let is_gap = ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber;
+            if is_gap && succession.awaits_previous() {
+                response = refuse_successor(index);
+            }
+            if !ErrorCode::from(response.error_code).is_retriable() {
+                succession.end();
+                if may_begin {
+                    connection.first_batches().ended(&partition, producer);
+                }
             }
             response
         })
@@ -144,10 +161,7 @@ impl ProducerConnection {
                 Err(problem) if error::code(&problem) != i16::from(ErrorCode::UnknownProducerId) => {
                     refuse(index, &problem)
                 }
-                Err(_) if !may_begin => {
-                    let detail = "an earlier batch of this producer has failed; send both again";
-                    refuse(index, &Problem::new(Code::Overloaded, detail))
-                }
+                Err(_) if !may_begin => refuse_successor(index),
                 // The leader has an older version. The Java client only takes a new epoch if it knows where the log begins.
                 Err(problem) => {
                     let log_start = Box::pin(log_start(&broker, &topic, partition)).await;
@@ -159,6 +173,10 @@ impl ProducerConnection {
 
     fn first_batches(&self) -> MutexGuard<'_, FirstBatches<(Name, i32)>> {
         self.first_batches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn last_batches(&self) -> MutexGuard<'_, LastBatches> {
+        self.last_batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -184,6 +202,12 @@ fn refuse(index: i32, problem: &Problem) -> PartitionProduceResponse {
         .with_error_code(error::publish_code(problem))
         .with_error_message(error::message(problem))
         .with_base_offset(-1)
+}
+
+/// A temporary error for a batch that was sent behind a failed one.
+fn refuse_successor(index: i32) -> PartitionProduceResponse {
+    let detail = "an earlier batch of this producer has failed; send both again";
+    refuse(index, &Problem::new(Code::Overloaded, detail))
 }
 
 /// The first stored offset of a partition.

@@ -225,6 +225,25 @@ async fn the_second_batch_of_a_producer_does_not_take_the_place_of_its_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_batch_behind_a_temporary_failure_gets_a_temporary_error() {
+    let cube = TestHypercube::new(1).await;
+    let address = cube.peers[0].server.client_address();
+    let mut client = KafkaClient::without_tls(address).await;
+    let batch = |sequence| Sent::new(0, &[record(1)]).of_producer(1, sequence);
+    assert_eq!(produce(&mut client, batch(1)).await, Err(ErrorCode::UnknownTopicOrPartition));
+    cube.create(TOPIC, 1).await;
+    assert_eq!(produce(&mut KafkaClient::without_tls(address).await, batch(0)).await, Ok(0));
+    for sequence in [2, 3] {
+        assert_eq!(produce(&mut client, batch(sequence)).await, Err(ErrorCode::NotEnoughReplicas));
+    }
+    // A producer that does not close the gap learns of it.
+    for sequence in [2, 3] {
+        assert_eq!(produce(&mut client, batch(sequence)).await, Err(ErrorCode::OutOfOrderSequenceNumber));
+    }
+    assert_eq!([produce(&mut client, batch(1)).await, produce(&mut client, batch(2)).await], [Ok(1), Ok(2)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_settings_of_a_topic_refuse_batches() {
     let settings = [("cleanup.policy", "compact"), ("message.timestamp.before.max.ms", "60000")];
     let (_cube, mut client) = start(1, &settings).await;
