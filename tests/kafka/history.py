@@ -40,6 +40,8 @@ class History:
     # The index is the number of a message.
     messages: list[Message] = field(default_factory=list)
     leaders: list[LeaderChange] = field(default_factory=list)
+    # When and why the client gave up its epoch.
+    epochs: list[tuple[float, str]] = field(default_factory=list)
     # Why the process did not end well.
     failure: str = ""
 

@@ -88,6 +88,9 @@ class Producer:
             if event == "leader":
                 self.history.leaders.append(LeaderChange(now(), int(subject), int(detail)))
                 continue
+            if event == "epoch":
+                self.history.epochs.append((now(), detail))
+                continue
             message = self.history.messages[int(subject)]
             message.finished_at = now()
             self.has_started.set()

@@ -9,7 +9,7 @@ from history import UNKNOWN_OFFSET, Fault, History, Message, Stored
 
 # Faults and changes of the leader explain an inversion that is at most this far away.
 CONTEXT_SECONDS = 2
-# A client may report a change of the leader this long after it.
+# A client may report a change of its leader or epoch this long after it.
 REPORT_SECONDS = 1
 
 
@@ -32,6 +32,8 @@ def check_outcomes(history: History) -> Iterator[Finding]:
     if history.failure:
         yield Finding("producer failed", history.failure)
         return
+    for at, reason in history.epochs:
+        yield Finding("new epoch", f"at {at:.3f} s: {reason}", is_violation=False)
     for message in history.messages:
         if message.finished_at is None:
             yield Finding("no outcome", describe(message))
@@ -45,7 +47,12 @@ def check_storage(history: History, stored: list[Stored]) -> Iterator[Finding]:
         places[record.number].append((record.partition, record.offset))
     for message in history.messages:
         found = places[message.number]
-        if len(found) > 1:
+        end = (message.finished_at or 0) + REPORT_SECONDS
+        reasons = [reason for at, reason in history.epochs if message.sent_at <= at <= end]
+        if len(found) > 1 and reasons:
+            # No broker can recognize a batch that is repeated in another epoch.
+            yield Finding("doubled in a new epoch", f"{describe(message)}: {reasons[0]}", is_violation=False)
+        elif len(found) > 1:
             yield Finding("doubled", f"{describe(message)}, is at the partitions and offsets {found}")
         elif message.offset is not None and not found:
             yield Finding("lost", describe(message))

@@ -2,7 +2,8 @@
 
 Each line of the input is `PARTITION NUMBER`. The key of a message is `client.id`, and its value is the number.
 Prints `acknowledged NUMBER OFFSET` (-1 if unknown) or `failed NUMBER ERROR`, and `leader PARTITION BROKER` when the client chooses
-a broker. Exits with 1 after a fatal error, and with 0 when the input has ended and all messages have an outcome.
+a broker, and `epoch 0 REASON` when it gives up its epoch. Exits with 1 after a fatal error, and with 0 when the input has ended
+and all messages have an outcome.
 """
 
 import logging
@@ -20,12 +21,14 @@ def report(*words: object) -> None:
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
-class LeaderChanges(logging.Handler):
-    """Only the debug log shows which broker librdkafka uses."""
+class ClientDecisions(logging.Handler):
+    """Only the debug log shows which broker librdkafka uses, and why it takes a new epoch."""
 
     def emit(self, record: logging.LogRecord) -> None:
         if change := re.search(r"\[(\d+)\]: delegating to broker \S+/(\d+) ", record.getMessage()):
             report("leader", *change.groups())
+        elif "epoch bump for" in record.getMessage():
+            report("epoch", 0, record.getMessage().rpartition("requests: ")[2])
         elif record.levelno > logging.DEBUG:
             print(record.getMessage(), file=sys.stderr)
 
@@ -53,8 +56,8 @@ def publish() -> None:
 settings = dict(line.split("=", 1) for line in Path(sys.argv[1]).read_text().splitlines())
 logger = logging.getLogger("librdkafka")
 logger.setLevel(logging.DEBUG)
-logger.addHandler(LeaderChanges())
-producer = Producer({**settings, "error_cb": exit_if_fatal, "debug": "topic", "logger": logger})
+logger.addHandler(ClientDecisions())
+producer = Producer({**settings, "error_cb": exit_if_fatal, "debug": "topic,eos", "logger": logger})
 publisher = threading.Thread(target=publish)
 publisher.start()
 while publisher.is_alive() or len(producer):
