@@ -8,6 +8,7 @@ use reqwest::blocking::{Client, RequestBuilder};
 use super::Hypercube;
 use super::hypercube::forward;
 use crate::http::{self, HttpResponse};
+use crate::{eventually, seconds};
 
 /// Clients at a time, with a connection each.
 const CLIENTS: usize = 4;
@@ -55,6 +56,11 @@ impl Hypercube<'_> {
         let url = format!("https://127.0.0.1:{}", port.port);
         let client = http::builder().pool_max_idle_per_host(idle_connections);
         let client = client.build().expect("these settings are valid");
+        // Kubernetes routes a Service a moment after its pods are ready.
+        eventually("a response through the Service", seconds(60), || {
+            HttpResponse::of(&client, request(&client, &url)).ok().filter(|response| response.status == 200)
+        });
+        let began = Instant::now();
         let done = AtomicBool::new(false);
         let send = || {
             let mut requests = ServiceRequests::default();
@@ -66,7 +72,7 @@ impl Hypercube<'_> {
                         last_success = Instant::now();
                     }
                     Ok(response) => requests.failed.push(response.to_string()),
-                    Err(error) => requests.failed.push(error),
+                    Err(error) => requests.failed.push(format!("after {:.1?}: {error}", began.elapsed())),
                 }
                 requests.sent += 1;
                 std::thread::sleep(PAUSE);
