@@ -11,7 +11,7 @@ use hcube_core::consumer_group::GroupOrder;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::args::groups::{GroupCommand, GroupName};
+use crate::args::groups::{AnyGroupName, GroupCommand, GroupName};
 use crate::topic::age_text;
 
 pub mod kafka;
@@ -49,8 +49,8 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             };
             output.document(&AllGroups { groups, kafka_groups }, list)
         }
-        GroupCommand::Show { group: GroupName { topic, group }, kafka } => {
-            AnyGroup { client, topic: &topic, group: &group, kafka }.show(output).await
+        GroupCommand::Show { group: AnyGroupName { topic, group }, kafka } => {
+            AnyGroup::new(client, &topic, &group, kafka).show(output).await
         }
         GroupCommand::Create { group: GroupName { topic, group }, settings } => {
             let from = match &settings.from {
@@ -64,12 +64,12 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             ));
             show(&created.group, output)
         }
-        GroupCommand::Reset { group: GroupName { topic, group }, kafka, to, partition } => {
+        GroupCommand::Reset { group: AnyGroupName { topic, group }, kafka, to, partition } => {
             let reset = ResetGroup { to: to.to_start(client, &topic, partition).await?, partition };
-            AnyGroup { client, topic: &topic, group: &group, kafka }.reset(&reset, output).await
+            AnyGroup::new(client, &topic, &group, kafka).reset(&reset, output).await
         }
-        GroupCommand::Delete { group: GroupName { topic, group }, kafka } => {
-            AnyGroup { client, topic: &topic, group: &group, kafka }.delete().await?;
+        GroupCommand::Delete { group: AnyGroupName { topic, group }, kafka } => {
+            AnyGroup::new(client, &topic, &group, kafka).delete().await?;
             output.info(format_args!("{group} deleted"));
             if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }
         }

@@ -59,9 +59,10 @@ function row(group) {
   const { text, level } = catchUp(samplesOf(group), group);
   const part = group.kind === "kafka" ? "kafka-groups" : "groups";
   return h("tr", { key: keyOf(group) },
-    h("th", { scope: "row" }, h("a", { href: address([part, group.topic, group.group]) }, group.group), group.kind === "kafka" && h("small", {}, " Kafka")),
+    h("th", { scope: "row" }, h("a", { href: address([part, group.topic, group.group]) }, h("bdi", {}, group.name ?? group.group)), group.kind === "kafka" && h("small", {}, " Kafka")),
     h("td", { "data-label": "Topic" }, h("a", { href: address(["topics", group.topic]) }, group.topic)),
-    h("td", { class: "number rate", "data-label": "Behind" }, sparkline(samplesOf(group).map(({ lag }) => lag)), h("span", {}, count(group.lag))),
+    h("td", { class: "number rate", "data-label": "Behind" }, sparkline(samplesOf(group).map(({ lag }) => lag)), h("span", {}, count(group.lag)),
+      !!group.without_commit && h("small", {}, ` ${count(group.without_commit)} without a commit`)),
     h("td", { class: "number", "data-label": "Oldest waits" }, group.lag > 0 ? duration(group.lag_seconds) : "–"),
     h("td", { class: level, "data-label": "Caught up" }, text),
     h("td", { class: `number ${group.dead > 0 ? "warning" : ""}`, "data-label": "Dead" }, group.kind === "kafka" ? "–" : count(group.dead)));
@@ -87,7 +88,7 @@ function rewind() {
   let at = "";
   const chosen = () => (to === "time" ? new Date(at).toISOString() : to);
   ask({
-    title: `Move ${name} to another position`,
+    title: `Move ${shownName()} to another position`,
     text: () => [
       h("p", {}, "Its consumers receive all messages from there on, also those that they have finished before."),
       h("label", { for: "position" }, "New position"),
@@ -153,6 +154,28 @@ function settingsText({ order, lease_ms: lease = 0, attempts }) {
   return `${delivery} A consumer has ${duration(lease / 1000)} for a message, and ${attempts} attempts.`;
 }
 
+/**
+ * The partitions that are behind, or have messages and no commit. For Kafka clients, also those with a consumer.
+ * @param {Group} group
+ */
+function partitionBars({ partitions }) {
+  const all = partitions.map((one) => ({ ...one, waiting: one.lag ?? one.without_commit ?? 0 }));
+  const shown = all.filter(({ waiting, consumer }) => waiting > 0 || consumer).sort((a, b) => b.waiting - a.waiting);
+  if (shown.length === 0) return h("p", { class: "hint" }, `The group is up to date in all ${counted(partitions.length, "partition")}.`);
+  return h("ul", { class: "bars" }, shown.slice(0, 64).map(({ partition, waiting, position, high_watermark: end, consumer }) => {
+    const place = position === undefined ? `no commit, ${count(waiting)} stored` : `at ${count(position)} of ${count(end)}`;
+    return h("li", { key: partition },
+      h("span", {}, `Partition ${partition}`),
+      h("progress", { max: shown[0].waiting || 1, value: waiting, "aria-label": `Partition ${partition}` }),
+      h("span", { class: "number" }, position === undefined ? "–" : count(waiting)), h("small", {}, place, consumer && [", ", h("bdi", {}, consumer)]));
+  }));
+}
+
+/** The name of the group that is shown, as its clients have it. */
+function shownName() {
+  return groups.value?.find((one) => one.topic === topic && one.group === name && one.name)?.name ?? name;
+}
+
 /** @param {Group} group */
 function drawGroup(group) {
   const { text, level } = catchUp(samplesOf(group), group);
@@ -161,26 +184,21 @@ function drawGroup(group) {
       : [["With consumers", count(group.in_flight), ""], ["Wait for a retry", count(group.retrying), ""], ["Dead", count(group.dead), group.dead > 0 ? "warning" : ""]])];
   // Only groups without consumers can be moved by others than Kafka clients.
   const canMove = may("subscribe", topic) && !(isKafka && group.in_flight > 0);
-  const behind = group.partitions.map((one) => ({ ...one, lag: one.lag ?? 0 })).filter(({ lag }) => lag > 0).sort((a, b) => b.lag - a.lag);
   return h("div", { class: "group" },
     h("div", { class: "heading" },
-      h("h1", {}, h("a", { href: "#/groups" }, "Groups"), " / ", name),
+      h("h1", {}, h("a", { href: "#/groups" }, "Groups"), " / ", h("bdi", {}, shownName())),
       h("a", { class: "button", href: address(["topics", topic]) }, `Messages of ${topic}`),
       canMove && h("button", { type: "button", onclick: rewind }, "Rewind ...")),
     h("div", { class: "figures" }, figures.map(([title, value, mark]) => h("div", { class: "card" }, h("small", {}, title), h("strong", { class: mark }, value)))),
     deadMessages(),
     h("section", { class: "card" },
       h("h2", {}, "Partitions"),
-      behind.length === 0 ? h("p", { class: "hint" }, `The group is up to date in all ${counted(group.partitions.length, "partition")}.`)
-        : h("ul", { class: "bars" }, behind.slice(0, 64).map(({ partition, lag, position = 0, high_watermark: end, consumer }) => h("li", { key: partition },
-          h("span", {}, `Partition ${partition}`),
-          h("progress", { max: behind[0].lag, value: lag, "aria-label": `Partition ${partition}` }),
-          h("span", { class: "number" }, count(lag)), h("small", {}, `at ${count(position)} of ${count(end)}${consumer ? `, ${consumer}` : ""}`))))),
+      partitionBars(group)),
     h("p", { class: "hint" }, settingsText(group)));
 }
 
 export default {
-  title: () => (name ? `Group ${name}` : "Consumer groups"),
+  title: () => (name ? `Group ${shownName()}` : "Consumer groups"),
   polls: [dead],
   /** @param {import("./router.js").Route} route */
   open({ parts }) {

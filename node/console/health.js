@@ -104,12 +104,12 @@ export function clusterProblems(cluster) {
 export function groupProblems(groups) {
   /** @type {Problem[]} */
   const problems = [];
-  for (const { topic, group, kind, lag, lag_seconds: age, in_flight: inFlight, retrying, dead, expired } of groups) {
+  for (const { topic, group, name = group, kind, lag, lag_seconds: age, in_flight: inFlight, retrying, dead, expired } of groups) {
     const link = `#/${kind === "kafka" ? "kafka-groups" : "groups"}/${encodeURIComponent(topic)}/${encodeURIComponent(group)}`;
     if (lag > 0 && inFlight === 0 && age >= STANDSTILL_SECONDS) {
       problems.push({
         level: "warning",
-        title: `${group} of ${topic} stands still`,
+        title: `${name} of ${topic} stands still`,
         reason: `${counted(lag, "message")} wait, the oldest for ${duration(age)}, and no consumer takes them.` +
           (retrying > 0 ? ` ${count(retrying)} failed and wait for another attempt.` : ""),
         runbook: "hypercubegroupstandsstill",

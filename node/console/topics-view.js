@@ -1,6 +1,6 @@
 // The list of topics, with their messages and rates.
 
-import { topics } from "./data.js";
+import { groups as allGroups, topics } from "./data.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, rate } from "./format.js";
 import { command, empty, failure, sparkline } from "./parts.js";
@@ -43,7 +43,8 @@ export function rates(taken) {
 
 /** @param {TopicSummary} topic */
 function row(topic) {
-  const { name, partitions, retention, offsets = [], groups } = topic;
+  const { name, partitions, retention, offsets = [] } = topic;
+  const groups = topic.groups + (allGroups.value ?? []).filter((group) => group.kind === "kafka" && group.topic === name).length;
   const stored = offsets.reduce((sum, { start_offset: start, high_watermark: end }) => sum + end - start, 0);
   const speeds = rates(samples.get(name) ?? []);
   const kept = [retention.age_ms !== null && duration(retention.age_ms / 1000), retention.bytes !== null && bytes(retention.bytes)].filter(Boolean);

@@ -118,10 +118,13 @@ export interface Group extends Lag {
   group: string;
   /** Groups of Kafka clients have no leases, and no retries or dead messages. `in_flight` is then the number of consumers. */
   kind?: "kafka";
+  /** The name of a group of Kafka clients, if `group` is only its alias. */
+  name?: string;
+  without_commit?: number;
   order?: "partition" | "none";
   lease_ms?: number;
   attempts?: number;
-  partitions: { partition: number; position?: number; high_watermark: number; lag?: number; consumer?: string }[];
+  partitions: { partition: number; position?: number; high_watermark: number; lag?: number; without_commit?: number; consumer?: string }[];
 }
 
 export interface KafkaGroup {

@@ -61,6 +61,8 @@ pub struct Config {
     pub request_bytes_max: usize,
     /// Memory for batches that were read and are still in use, in bytes. Beyond it, reads become slow.
     pub read_bytes_max: usize,
+    /// Memory for the consumer groups of Kafka clients that this peer coordinates, in bytes.
+    pub group_bytes_max: usize,
     /// Maximum size of the send queue of a link. Beyond it Raft messages are dropped, and links with pending requests
     /// are closed.
     pub link_bytes_max: usize,
@@ -109,6 +111,7 @@ impl Config {
             sealed_segments_target: 3,
             request_bytes_max: 256 << 20,
             read_bytes_max: 1 << 30,
+            group_bytes_max: hcube_coordinator::Config::default().bytes_max,
             link_bytes_max: 64 << 20,
         }
     }
@@ -119,6 +122,7 @@ impl Config {
         Self {
             request_bytes_max: self.request_bytes_max.min(memory / 16),
             read_bytes_max: self.read_bytes_max.min(memory / 8),
+            group_bytes_max: self.group_bytes_max.min(memory / 8),
             link_bytes_max: self.link_bytes_max.min(memory / 16).max(LINK_BYTES_MIN),
             ..self
         }

@@ -4,6 +4,7 @@
 //! clients, links ──> core (the Peer) ──> log thread ──> core
 //!                                   ├──> readers ─────> core
 //!                                   ├──> maintenance ─> core
+//!                                   ├──> coordinator ─> core
 //!                                   └──> links, clients
 //! ```
 //!
@@ -14,6 +15,7 @@
 //! reads ahead, and Raft limits the outstanding work of the core.
 
 mod clock;
+mod coordinator_thread;
 mod core_thread;
 mod deadline;
 mod fatal;
@@ -29,6 +31,7 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 
 use hcube_broker::{Peer, start};
+use hcube_coordinator::Coordinator;
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::MemberIdentity;
@@ -159,7 +162,20 @@ impl Engine {
             throttle: Arc::clone(&throttle),
         };
         threads.spawn("maintenance", move || maintenance_thread.run())?;
+        let (coordinator, coordinator_queue) = mpsc::channel();
+        let groups = hcube_coordinator::Config { bytes_max: config.group_bytes_max, ..Default::default() };
+        let (applied, core, group_metrics) = (meta.clone(), inputs.clone(), Arc::clone(metrics));
+        threads.spawn("groups", move || {
+            coordinator_thread::run(
+                Coordinator::new(groups),
+                &coordinator_queue,
+                &applied,
+                &core,
+                &group_metrics,
+            );
+        })?;
         let outputs = Outputs {
+            coordinator,
             log: log_jobs,
             reads,
             maintenance,

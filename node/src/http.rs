@@ -31,7 +31,6 @@ use std::sync::Arc;
 
 pub(crate) use self::connection::{HttpConnection, Version, refuse};
 pub(crate) use self::host::Hosts;
-use crate::kafka::Coordinators;
 use crate::port_tls::PortTls;
 use crate::service::Service;
 
@@ -40,8 +39,6 @@ use crate::service::Service;
 pub(crate) struct AppState {
     pub service: Arc<Service>,
     pub hosts: Hosts,
-    /// Of Kafka's consumer groups.
-    pub coordinators: Arc<Coordinators>,
     /// `None` if this peer does not use TLS.
     pub tls: Option<PortTls>,
 }

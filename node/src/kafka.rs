@@ -5,40 +5,27 @@
 //! another peer. All peers use the leader epoch -1, because there is nothing to truncate: readers see committed records only.
 
 mod acls;
-mod assignor;
 mod broker_settings;
 mod cluster;
-mod commits;
 mod connection;
-mod consumer_groups;
-mod consumers;
-mod coordinator;
 mod decoded_size;
 mod dispatch;
 mod error;
 mod fetch;
 mod frame;
-mod gateway;
-mod group_state;
 mod groups;
-mod last_batches;
 mod log_dirs;
 mod login;
-mod maintenance;
-mod membership;
 mod names;
 mod offsets;
 mod operations;
 mod outcome;
 mod produce;
-mod progress;
 mod request;
 mod sasl;
 mod settings;
-mod stored_group;
 mod topic_settings;
 mod topics;
 mod validate;
 
 pub(crate) use connection::KafkaConnection;
-pub(crate) use coordinator::Coordinators;

@@ -339,6 +339,7 @@ fn error_label(error: &Error) -> &'static str {
         Error::GroupFull => "group-full",
         Error::OutOfOrder { .. } => "out-of-order",
         Error::Conflict => "conflict",
+        Error::OldLeader => "old-leader",
     }
 }
 

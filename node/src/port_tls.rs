@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use hcube_tls::server::{CertificateSource, PeerCertificates};
 use hcube_tls::tokio_rustls::TlsAcceptor;
-use hcube_tls::tokio_rustls::rustls::ClientConfig;
 use tokio::time::sleep;
 
 use crate::Node;
@@ -43,14 +42,6 @@ impl PortTls {
         let tls = Self { acceptor, certificates };
         tls.update_metrics(node);
         Ok(tls)
-    }
-
-    /// Settings for connections to other peers.
-    ///
-    /// # Errors
-    /// If the certificate authority cannot be used.
-    pub fn client_config(&self) -> Result<ClientConfig, hcube_tls::Error> {
-        self.certificates.client_config()
     }
 
     /// Keeps the certificates up to date until the server shuts down. Open connections keep theirs.

@@ -15,11 +15,10 @@ use tokio::task::JoinSet;
 use self::listener::Listener;
 use crate::Node;
 use crate::http::{AppState, Hosts, router};
-use crate::kafka::Coordinators;
 use crate::port_tls::PortTls;
 use crate::service::admission::Senders;
 use crate::service::phase::{self, Phase};
-use crate::service::{Service, ready};
+use crate::service::{Service, kafka_lag, ready};
 
 pub use crate::service::shared_hosts::SharedHost;
 pub use crate::service::{AccessConfig, Config};
@@ -70,9 +69,8 @@ impl Server {
         if let Some(tls) = &tls {
             tasks.spawn(tls.clone().renew(Arc::clone(&service)));
         }
-        let coordinators = Arc::<Coordinators>::default();
-        tasks.spawn(Arc::clone(&coordinators).maintain(Arc::clone(&service)));
-        let app = Arc::new(AppState { service, hosts, coordinators, tls });
+        tasks.spawn(kafka_lag::update_metrics(Arc::clone(&service)));
+        let app = Arc::new(AppState { service, hosts, tls });
         let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
         tasks.spawn(client.run(router::client(Arc::clone(&app))));
         let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));

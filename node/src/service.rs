@@ -12,6 +12,8 @@ pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod feed;
 pub(crate) mod groups;
+pub(crate) mod kafka_groups;
+pub(crate) mod kafka_lag;
 pub(crate) mod limits;
 pub(crate) mod member_status;
 pub(crate) mod memory;

@@ -48,6 +48,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-broker", 3),
     ("hcube-examples", 3),
     ("hcube-operator", 3),
+    ("hcube-coordinator", 4),
     ("hcube-storage", 4),
     ("hcube-sim", 5),
     ("hcube-node", 5),
@@ -65,6 +66,7 @@ const PURE: &[(&str, &str)] = &[
     ("hcube-core", "crates/core/src/"),
     ("hcube-consensus", "crates/consensus/src/"),
     ("hcube-broker", "crates/broker/src/"),
+    ("hcube-coordinator", "crates/coordinator/src/"),
 ];
 const IO_CRATES: &[&str] = &["axum", "rand", "reqwest", "rustix", "tempfile", "tokio"];
 const IO_CALLS: &[&str] =

@@ -24,7 +24,7 @@ pub enum GroupCommand {
     #[command(aliases = ["describe", "info"])]
     Show {
         #[command(flatten)]
-        group: GroupName,
+        group: AnyGroupName,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -41,7 +41,7 @@ pub enum GroupCommand {
     #[command(alias = "seek")]
     Reset {
         #[command(flatten)]
-        group: GroupName,
+        group: AnyGroupName,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -57,7 +57,7 @@ pub enum GroupCommand {
     #[command(aliases = ["rm", "del", "remove"])]
     Delete {
         #[command(flatten)]
-        group: GroupName,
+        group: AnyGroupName,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -90,6 +90,16 @@ pub struct GroupName {
     pub topic: Name,
     /// Consumer group
     pub group: Name,
+}
+
+/// A consumer group of either kind. The name of a group of Kafka clients is any text.
+#[derive(Debug, Clone, Args)]
+pub struct AnyGroupName {
+    /// Topic
+    pub topic: Name,
+    /// Consumer group
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub group: String,
 }
 
 /// Settings of `hcube group create`.

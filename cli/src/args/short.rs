@@ -4,7 +4,7 @@ use clap::Subcommand;
 use hcube_core::topic::Name;
 
 use super::cluster::{ClusterCommand, StatusArgs};
-use super::groups::{GroupCommand, GroupName};
+use super::groups::{AnyGroupName, GroupCommand};
 use super::local::{DownArgs, LocalCommand, LogsArgs, UpArgs};
 use super::{Command, TopicCommand};
 
@@ -45,9 +45,10 @@ impl ShortCommand {
             Self::Logs(args) => Command::Local(LocalCommand::Logs(args)),
             Self::Status(args) => Command::Cluster(ClusterCommand::Status(args)),
             Self::Topics => Command::Topic(TopicCommand::List),
-            Self::Lag { topic: Some(topic), group: Some(group) } => {
-                Command::Group(GroupCommand::Show { group: GroupName { topic, group }, kafka: false })
-            }
+            Self::Lag { topic: Some(topic), group: Some(group) } => Command::Group(GroupCommand::Show {
+                group: AnyGroupName { topic, group: group.into() },
+                kafka: false,
+            }),
             Self::Lag { topic, .. } => Command::Group(GroupCommand::List { topic }),
         }
     }

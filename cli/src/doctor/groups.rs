@@ -3,7 +3,7 @@
 use futures_util::StreamExt as _;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
-use hcube_cli_common::output::{counted, message_count};
+use hcube_cli_common::output::{counted, message_count, one_line};
 use hcube_client::{Client, Error, Name};
 
 use super::Finding;
@@ -39,15 +39,17 @@ async fn list(client: &Client) -> Result<(Vec<GroupDescription>, Vec<KafkaGroupD
 fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) -> Vec<Finding> {
     let (mut findings, mut idle) = (Vec::new(), Vec::new());
     for group in kafka_groups.iter().filter(|group| group.members == 0 && group.lag > 0) {
-        let KafkaGroupDescription { topic, group, lag, lag_seconds, .. } = group;
+        // The command has the alias, which needs no quotes.
+        let KafkaGroupDescription { topic, group: alias, lag, lag_seconds, .. } = group;
+        let group = one_line(group.group_id());
         if *lag_seconds < STANDSTILL_SECONDS {
             idle.push(format!("{group} of {topic} ({} behind)", message_count(*lag)));
         } else {
             findings.push(Finding::problem(
                 "groups",
-                standstill(topic, group, *lag, *lag_seconds),
+                standstill(topic, &group, *lag, *lag_seconds),
                 format!(
-                    "start its Kafka clients, or delete the group with `hcube group delete {topic} {group}`"
+                    "start its Kafka clients, or delete the group with `hcube group delete {topic} {alias}`"
                 ),
             ));
         }
@@ -59,7 +61,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
         } else if is_idle {
             findings.push(Finding::problem(
                 "groups",
-                standstill(topic, group, lag.lag, lag.lag_seconds),
+                standstill(topic, group.as_str(), lag.lag, lag.lag_seconds),
                 format!(
                     "start a consumer, such as `hcube work {topic} --group {group} -- PROGRAM`, or delete the group with \
                      `hcube group delete {topic} {group}`"
@@ -86,7 +88,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
     findings
 }
 
-fn standstill(topic: &Name, group: &Name, lag: u64, lag_seconds: u64) -> String {
+fn standstill(topic: &Name, group: &str, lag: u64, lag_seconds: u64) -> String {
     let (messages, hours) = (message_count(lag), counted(lag_seconds / 3600, "hour"));
     format!("{group} of {topic} stands still: {messages} behind, the oldest from {hours} ago")
 }

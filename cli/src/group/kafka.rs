@@ -4,9 +4,9 @@ use anyhow::bail;
 use hcube_api::Code;
 use hcube_api::groups::{GroupDescription, ResetGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
-use hcube_cli_common::output::{Output, Table, counted, grouped};
+use hcube_cli_common::output::{Output, Table, counted, grouped, one_line};
 use hcube_client::{Client, Error};
-use hcube_core::topic::Name;
+use hcube_core::topic::{Name, alias_of};
 
 use super::{about, show};
 
@@ -14,13 +14,13 @@ use super::{about, show};
 const ABSENT: &str = "it has committed offsets, but no leases, retries or dead messages";
 
 /// A group of either kind, for commands that serve both.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct AnyGroup<'g> {
-    pub client: &'g Client,
-    pub topic: &'g Name,
-    pub group: &'g Name,
+    client: &'g Client,
+    topic: &'g Name,
+    group: Name,
     /// Whether only a group of Kafka clients is meant.
-    pub kafka: bool,
+    kafka: bool,
 }
 
 /// The result for a group of one kind.
@@ -29,10 +29,16 @@ enum Found<O, K> {
     Kafka(K),
 }
 
-impl AnyGroup<'_> {
+impl<'g> AnyGroup<'g> {
+    /// Only Kafka clients have groups whose name is no valid [`Name`].
+    pub fn new(client: &'g Client, topic: &'g Name, name: &str, kafka: bool) -> Self {
+        let group = alias_of(name);
+        Self { client, topic, kafka: kafka || group.as_str() != name, group }
+    }
+
     /// Runs the request for hcube's own group. If there is none, runs that for a group of Kafka clients.
     async fn run<O, K>(
-        self,
+        &self,
         own: impl Future<Output = Result<O, Error>>,
         kafka: impl Future<Output = Result<K, Error>>,
     ) -> Result<Found<O, K>, Error> {
@@ -49,21 +55,21 @@ impl AnyGroup<'_> {
         }
     }
 
-    pub async fn show(self, output: &Output) -> anyhow::Result<()> {
+    pub async fn show(&self, output: &Output) -> anyhow::Result<()> {
         let Self { client, topic, group, .. } = self;
         let found =
             self.run(client.describe_group(topic, group), client.describe_kafka_group(topic, group)).await?;
         print(&found, output)
     }
 
-    pub async fn reset(self, reset: &ResetGroup, output: &Output) -> anyhow::Result<()> {
+    pub async fn reset(&self, reset: &ResetGroup, output: &Output) -> anyhow::Result<()> {
         let Self { client, topic, group, .. } = self;
         let (own, kafka) =
             (client.reset_group(topic, group, reset), client.reset_kafka_group(topic, group, reset));
         print(&self.run(own, kafka).await?, output)
     }
 
-    pub async fn delete(self) -> Result<(), Error> {
+    pub async fn delete(&self) -> Result<(), Error> {
         let Self { client, topic, group, .. } = self;
         let deleted =
             self.run(client.delete_group(topic, group), client.delete_kafka_group(topic, group)).await?;
@@ -104,22 +110,26 @@ pub async fn own_only<T>(
 /// Describes a group in one line.
 fn settings_text(group: &KafkaGroupDescription) -> String {
     let consumers = counted(group.members.into(), "consumer");
-    format!("{} of {}: Kafka clients, {consumers}; {ABSENT}", group.group, group.topic)
+    format!("{} of {}: Kafka clients, {consumers}; {ABSENT}", one_line(group.group_id()), group.topic)
 }
 
 /// The row of a group in the list, with `-` for what it does not have.
 pub fn row(group: &KafkaGroupDescription) -> [String; 9] {
     let absent = || "-".to_owned();
+    let mut kind = format!("kafka, {}", counted(group.members.into(), "consumer"));
+    if group.without_commit > 0 {
+        kind += &format!(", {} without a commit", grouped(group.without_commit));
+    }
     [
         group.topic.to_string(),
-        group.group.to_string(),
+        group.group_id().to_owned(),
         grouped(group.lag),
         if group.lag == 0 { absent() } else { about(group.lag_seconds) },
         absent(),
         absent(),
         absent(),
         absent(),
-        format!("kafka, {}", counted(group.members.into(), "consumer")),
+        kind,
     ]
 }
 
@@ -132,7 +142,9 @@ fn partitions(group: &KafkaGroupDescription) -> Table {
             partition.partition.to_string(),
             number(partition.position),
             grouped(partition.high_watermark),
-            number(partition.lag),
+            partition
+                .without_commit
+                .map_or_else(|| number(partition.lag), |all| format!("no commit, {} stored", grouped(all))),
             behind.map_or_else(|| "-".to_owned(), about),
             partition.consumer.clone().unwrap_or_else(|| "-".to_owned()),
         ]);
@@ -156,6 +168,8 @@ pub mod tests {
         first.consumer = Some("app@10.0.0.7".into());
         let mut second = KafkaGroupPartition::default();
         second.partition = 1;
+        second.high_watermark = 171;
+        second.without_commit = Some(171);
         let (topic, group) = ("orders".parse().unwrap(), "billing".parse().unwrap());
         KafkaGroupDescription::new(topic, group, members, vec![first, second])
     }
@@ -165,12 +179,22 @@ pub mod tests {
         let group = group(1_200, 90, 1);
         assert_eq!(
             row(&group),
-            ["orders", "billing", "1,200", "90s", "-", "-", "-", "-", "kafka, 1 consumer"]
+            [
+                "orders",
+                "billing",
+                "1,200",
+                "90s",
+                "-",
+                "-",
+                "-",
+                "-",
+                "kafka, 1 consumer, 171 without a commit"
+            ]
         );
         let text = partitions(&group).render(false);
         let rows: Vec<Vec<&str>> =
             text.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[0], ["0", "10", "1,210", "1,200", "90s", "app@10.0.0.7"]);
-        assert_eq!(rows[1], ["1", "-", "0", "-", "-", "-"]);
+        assert_eq!(rows[1], ["1", "-", "171", "no", "commit,", "171", "stored", "-", "-"]);
     }
 }

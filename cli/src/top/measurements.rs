@@ -50,6 +50,8 @@ pub struct MeasuredGroup {
     pub description: GroupDescription,
     /// The number of consumers in a group of Kafka clients. `None` for hcube's own groups.
     pub kafka_members: Option<u32>,
+    /// The name of a group of Kafka clients, if the description has only its alias.
+    pub kafka_name: Option<String>,
     finished: CounterRate,
     /// The latest lags with their times, from the oldest to the newest.
     lags: VecDeque<(Instant, u64)>,
@@ -87,23 +89,24 @@ impl MeasuredTopic {
     }
 
     /// Replaces the groups of one kind.
-    fn replace_groups(
+    fn replace_groups<'g>(
         &mut self,
         at: Instant,
-        groups: impl Iterator<Item = (GroupDescription, Option<u32>)>,
+        groups: impl Iterator<Item = (GroupDescription, Option<&'g KafkaGroupDescription>)>,
         is_kafka: bool,
     ) {
         let before = std::mem::take(&mut self.groups).into_iter();
         let (mut before, others) = before.partition(|group| group.kafka_members.is_some() == is_kafka);
         self.groups = others;
-        for (description, kafka_members) in groups {
+        for (description, kafka) in groups {
             let known =
                 before.iter().position(|group: &MeasuredGroup| group.description.group == description.group);
             let mut group = match known {
                 Some(index) => before.swap_remove(index),
                 None => MeasuredGroup::new(description.clone()),
             };
-            group.kafka_members = kafka_members;
+            group.kafka_members = kafka.map(|kafka| kafka.members);
+            group.kafka_name = kafka.and_then(|kafka| kafka.name.clone());
             group.record(at, description);
             self.groups.push(group);
         }
@@ -133,7 +136,7 @@ impl MeasuredTopic {
 impl MeasuredGroup {
     fn new(description: GroupDescription) -> Self {
         let (finished, history) = (CounterRate::default(), RateHistory::default());
-        Self { description, kafka_members: None, finished, lags: VecDeque::new(), history }
+        Self { description, kafka_members: None, kafka_name: None, finished, lags: VecDeque::new(), history }
     }
 
     fn record(&mut self, at: Instant, description: GroupDescription) {
@@ -261,11 +264,7 @@ impl Measurements {
             Sample::KafkaGroups(groups) => {
                 for (name, topic) in &mut self.topics {
                     let of_topic = groups.iter().filter(|group| group.topic == *name);
-                    topic.replace_groups(
-                        at,
-                        of_topic.map(|group| (progress(group), Some(group.members))),
-                        true,
-                    );
+                    topic.replace_groups(at, of_topic.map(|group| (progress(group), Some(group))), true);
                 }
             }
             Sample::Failure(reason) => self.failure = Some(reason),

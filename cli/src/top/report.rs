@@ -62,6 +62,9 @@ struct GroupReport {
 struct KafkaGroupReport {
     topic: Name,
     group: Name,
+    /// Its name, if `group` is an alias.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     /// Number of consumers.
     members: u32,
     lag: u64,
@@ -91,6 +94,7 @@ pub fn report(data: &Measurements) -> Option<TopReport> {
         Some(KafkaGroupReport {
             topic: group.description.topic.clone(),
             group: group.description.group.clone(),
+            name: group.kafka_name.clone(),
             members: group.kafka_members?,
             lag: group.description.lag.lag,
             lag_seconds: group.description.lag.lag_seconds,

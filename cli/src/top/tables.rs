@@ -4,7 +4,7 @@ use hcube_api::cluster::{MemberState, MemberSummary, SlotPlacement, SlotState};
 use hcube_api::groups::{GroupLag, GroupPartition};
 use hcube_api::label::Label;
 use hcube_api::topics::OffsetRange;
-use hcube_cli_common::output::grouped;
+use hcube_cli_common::output::{grouped, one_line};
 use hcube_cli_common::route::joined;
 use hcube_core::topic::Name;
 
@@ -215,7 +215,9 @@ fn groups(data: &Measurements, is_meant: impl Fn(&MeasuredGroup) -> bool) -> Vie
         ViewRow {
             key: format!("{}/{}", description.topic, description.group),
             cells: vec![
-                description.group.as_str().into(),
+                one_line(group.kafka_name.as_deref().unwrap_or(description.group.as_str()))
+                    .into_owned()
+                    .into(),
                 description.topic.as_str().into(),
                 ToneCell::new(grouped(lag), if lag == 0 { Tone::Dim } else { tone }),
                 ToneCell::new(behind(&description.lag), if lag == 0 { Tone::Dim } else { tone }),

@@ -2,7 +2,7 @@
 //!
 //! They have paths and types of their own, so that programs for [`crate::groups`] never receive one.
 
-use hcube_core::topic::Name;
+use hcube_core::topic::{Name, alias_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,16 +17,23 @@ pub struct KafkaGroupDescription {
     /// Topic that the group reads. A group that reads several topics has a description for each.
     #[schemars(with = "NameSchema")]
     pub topic: Name,
-    /// Name of the group.
+    /// Name of the group. If it has another `name`, this is an alias that paths accept as well.
     #[schemars(with = "NameSchema")]
     pub group: Name,
+    /// The `group.id` of the Kafka clients, which is any text. Missing if it is equal to `group`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Number of consumers in the group.
     pub members: u32,
     /// Number of messages after the committed offsets. Partitions without one do not count.
     pub lag: u64,
     /// Approximate age of the oldest of these messages, in seconds.
     pub lag_seconds: u64,
-    /// The partitions that have a committed offset or a consumer.
+    /// Number of messages in the partitions without a committed offset. The consumers' `auto.offset.reset` decides whether they
+    /// read them.
+    #[serde(default)]
+    pub without_commit: u64,
+    /// All partitions of the topic.
     pub partitions: Vec<KafkaGroupPartition>,
 }
 
@@ -36,7 +43,25 @@ impl KafkaGroupDescription {
     pub fn new(topic: Name, group: Name, members: u32, partitions: Vec<KafkaGroupPartition>) -> Self {
         let lag = partitions.iter().filter_map(|partition| partition.lag).sum();
         let lag_seconds = partitions.iter().filter_map(|partition| partition.lag_seconds).max();
-        Self { topic, group, members, lag, lag_seconds: lag_seconds.unwrap_or_default(), partitions }
+        let lag_seconds = lag_seconds.unwrap_or_default();
+        let without_commit = partitions.iter().filter_map(|partition| partition.without_commit).sum();
+        Self { topic, group, name: None, members, lag, lag_seconds, without_commit, partitions }
+    }
+
+    /// Like [`Self::new`], with any text as the name of the group.
+    #[must_use]
+    pub fn named(topic: Name, name: String, members: u32, partitions: Vec<KafkaGroupPartition>) -> Self {
+        let group = alias_of(&name);
+        Self {
+            name: Some(name).filter(|name| name != group.as_str()),
+            ..Self::new(topic, group, members, partitions)
+        }
+    }
+
+    /// The `group.id` of the Kafka clients.
+    #[must_use]
+    pub fn group_id(&self) -> &str {
+        self.name.as_deref().unwrap_or(self.group.as_str())
     }
 }
 
@@ -46,7 +71,7 @@ impl KafkaGroupDescription {
 pub struct KafkaGroupPartition {
     /// The partition.
     pub partition: u16,
-    /// The committed offset, which is that of the next message. Missing if the group has not committed any.
+    /// The committed offset, which is that of the next message. Missing if the group has committed none, or a negative one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<u64>,
     /// Offset after the last committed message.
@@ -57,6 +82,9 @@ pub struct KafkaGroupPartition {
     /// Approximate age of the oldest of these messages, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag_seconds: Option<u64>,
+    /// Number of stored messages, if there is no position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub without_commit: Option<u64>,
     /// The consumer of the partition: its client ID and its address, such as `rdkafka@10.0.0.7`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<String>,

@@ -6,9 +6,10 @@
 
 pub mod address_book;
 pub mod command;
-pub mod first_batches;
+pub mod coordinator;
 pub mod frame;
 pub mod merge;
+pub mod open_batches;
 mod peer;
 mod proposals;
 pub mod recovery;
@@ -32,6 +33,7 @@ pub use merge::MergePolicy;
 pub use peer::{Peer, Status, recovered_in_epoch};
 pub use request::{Answer, Error, Reply, Request};
 
+use coordinator::{CoordinatorInput, CoordinatorOutput};
 use request::StoredBatch;
 use slot::SlotStateMachine;
 
@@ -98,7 +100,7 @@ pub struct ConnectionId(pub u64);
 pub struct PublishConnection {
     pub id: ConnectionId,
     /// Whether a producer that the partition does not know may begin with this batch, whatever its sequence. See
-    /// [`first_batches`].
+    /// [`open_batches`].
     pub may_begin_anywhere: bool,
 }
 
@@ -150,6 +152,8 @@ pub enum Event {
     UnderusedSegment(SortedFileId),
     /// Result of an [`Action::Receive`]: the file's metadata once the file is complete and durable.
     Received { file: SortedFileId, result: Result<Option<SortedFileMeta>, ReceiveError> },
+    /// An output of the coordinator.
+    Coordinator(CoordinatorOutput),
 }
 
 /// Why received records were not written.
@@ -203,6 +207,8 @@ pub enum Action {
     },
     /// Delete files without references.
     RemoveFiles(Vec<SortedFileId>),
+    /// Pass an input to the coordinator, then report its outputs as [`Event::Coordinator`].
+    Coordinator(CoordinatorInput),
 }
 
 /// Batches to read for a pull.

@@ -3,7 +3,8 @@
 //! Decisions are functions of `&self`, for example [`Peer::leader_step`]. Other functions execute them.
 //!
 //! - Requests: `call` and `calls` track them, `forward` routes them, `leader`, `publish`, `read` and `consumer_groups`
-//!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes.
+//!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes, `coordinator` passes on those
+//!   for Kafka's groups.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
 //!   installs snapshots, `compaction` moves records from the log to sorted files, `retention` deletes them.
 //! - `tick` runs all periodic work.
@@ -17,6 +18,7 @@ mod coalesce;
 mod compaction;
 mod conf_step;
 mod consumer_groups;
+mod coordinator;
 mod force_recovery;
 mod forward;
 mod leader;
@@ -53,6 +55,7 @@ use clock::Clocks;
 use coalesce::Coalescer;
 use compaction::CompactionQueue;
 use consumer_groups::{GroupKey, GroupQueue};
+use coordinator::CoordinatedPartitions;
 pub use force_recovery::recovered_in_epoch;
 use membership::MembershipState;
 use pipeline::Pipelines;
@@ -88,6 +91,7 @@ pub struct Peer {
     polls: BTreeMap<PartitionId, BTreeSet<CallId>>,
     /// Consumer groups in the slots that this peer leads.
     group_queues: BTreeMap<GroupKey, GroupQueue>,
+    coordinated: CoordinatedPartitions,
     /// Long polls that were forwarded.
     coalescer: Coalescer,
     /// The node that last responded as leader of each shard.
@@ -132,6 +136,7 @@ impl Peer {
     /// Handles one event. [`Peer::take_actions`] returns the resulting actions. Calling it once after several events
     /// batches their results, for example into one log write and one message per follower.
     pub fn handle_event(&mut self, now: Now, event: Event) {
+        self.coordinated.detect_suspension(self.now, now);
         self.now = now;
         match event {
             Event::Tick => self.tick(),
@@ -171,6 +176,7 @@ impl Peer {
             Event::Compacted { shard, result } => self.compacted(shard, result),
             Event::UnderusedSegment(file) => self.rewrite_file(file),
             Event::Received { file, result } => self.received(file, result),
+            Event::Coordinator(output) => self.coordinator_output(output),
         }
     }
 

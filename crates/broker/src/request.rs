@@ -187,6 +187,14 @@ pub enum Request {
     },
     /// Send it only from [`hcube_core::feature::TOPIC_UPDATES`] on.
     UpdateTopic(Box<TopicUpdate>),
+    /// A request to the coordinator of a partition, see [`crate::coordinator`]. It may be executed more than once.
+    Coordinate {
+        topic: TopicRef,
+        partition: u16,
+        /// Whether it changes nothing. The leader then confirms its leadership first.
+        is_read: bool,
+        body: Bytes,
+    },
 }
 
 /// Which peer can handle a request.
@@ -255,6 +263,8 @@ impl Request {
             // Outcomes count for one lease only, and a repeated `Take` gets the same records.
             Self::Consume(_) => idempotent_write("consume"),
             Self::DescribeGroup { .. } => read("describe-group", Route::Leader),
+            Self::Coordinate { is_read: true, .. } => read("kafka-group", Route::Leader),
+            Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
             Self::NodeGroups { node } => read("node-groups", Route::Node(*node)),
             Self::FetchRecords { node, .. } => read("fetch-records", Route::Node(*node)),
             Self::Change(Change::Settled { .. } | Change::ReplaceReplica { .. }) => {
@@ -295,6 +305,7 @@ impl Request {
             | Self::DeleteRecords { topic, partition, .. }
             | Self::Describe { topic, partition }
             | Self::TimeIndex { topic, partition, .. }
+            | Self::Coordinate { topic, partition, .. }
             | Self::Consume(Consume { topic, partition, .. })
             | Self::DescribeGroup { topic, partition, .. } => {
                 slot_of(&topic.name, *partition, meta.slots).into()
@@ -337,6 +348,7 @@ impl Request {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Publish { batch, .. } => 256 + batch.bytes().len(),
+            Self::Coordinate { body, .. } => 256 + body.len(),
             Self::ChangeAccess(change) => 256 + change.encoded_bytes(),
             Self::Consume(consume) => 256 + consume.changes.len() * size_of::<GroupChange>(),
             Self::SlotOffsets { partitions, .. } => 256 + partitions.len() * size_of::<PartitionId>(),
@@ -449,6 +461,8 @@ pub enum Answer {
     /// From the first offset that is not deleted to the end of the committed records, for each partition of the request.
     SlotOffsets(Vec<Range<u64>>),
     TimeIndex(Vec<TimeSpan>),
+    /// The response of a coordinator.
+    Coordinated(Bytes),
 }
 
 impl Answer {
@@ -457,6 +471,7 @@ impl Answer {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Pulled { batches, .. } => batches.iter().map(|stored| 32 + stored.batch.len()).sum(),
+            Self::Coordinated(body) => body.len(),
             _ => 0,
         }
     }

@@ -25,6 +25,12 @@ pub use quota::{OwnedTopics, Quota, QuotaReached, Quotas};
 /// Clients outside of the hypercube's namespace register names with a scope, which is their namespace or identity:
 /// `shop..billing`.
 pub const SCOPE_SEPARATOR: &str = "..";
+/// The scope of a static token: this prefix, the length of its name, a dot and its name.
+pub const TOKEN_SCOPE: &str = "TOKEN";
+/// The scope of an identity of another issuer: this prefix and [`ISSUER_HASH_DIGITS`] digits of its hash.
+pub const ISSUER_SCOPE: &str = "ISSUER.";
+/// See [`ISSUER_SCOPE`].
+pub const ISSUER_HASH_DIGITS: usize = 32;
 
 /// The access rules of a hypercube. They are part of its metadata, so every peer decides by its own copy.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -59,13 +59,29 @@ pub enum Failpoint {
     PredecessorNotChecked,
     /// An unknown Kafka producer may begin with any batch, also while an earlier one has failed.
     AnyBatchBegins,
+    /// A batch behind a temporary failure of its connection gets the error of a gap.
+    GapBehindOpenBatch,
     /// Chunks that are combined keep only the greatest timestamp of the last one.
     GreatestTimeOfLastChunk,
+    /// A coordinator returns committed offsets without confirming that it still leads.
+    OffsetsUnconfirmed,
+    /// A coordinator acknowledges an offset before its entry is committed.
+    OffsetAcknowledgedEarly,
+    /// A coordinator accepts offsets from members of an earlier generation.
+    OffsetOfOldGeneration,
+    /// A new coordinator does not know the members of its groups.
+    MembersNotRestored,
+    /// The snapshot of a coordinator omits the offsets.
+    NoOffsetsInSnapshots,
+    /// A coordinator assigns a partition before its previous consumer has revoked it.
+    AssignedBeforeRevoked,
+    /// A group that changes its protocol forgets what its members read.
+    MigrationForgetsAssignments,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 35] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -92,7 +108,15 @@ impl Failpoint {
         Self::PublishesOvertake,
         Self::PredecessorNotChecked,
         Self::AnyBatchBegins,
+        Self::GapBehindOpenBatch,
         Self::GreatestTimeOfLastChunk,
+        Self::OffsetsUnconfirmed,
+        Self::OffsetAcknowledgedEarly,
+        Self::OffsetOfOldGeneration,
+        Self::MembersNotRestored,
+        Self::NoOffsetsInSnapshots,
+        Self::AssignedBeforeRevoked,
+        Self::MigrationForgetsAssignments,
     ];
 }
 

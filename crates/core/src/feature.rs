@@ -27,6 +27,8 @@ pub const LARGE_BATCHES: u32 = 3;
 pub const TIME_INDEX: u32 = 3;
 /// [`MetaCommand::UpdateTopic`](crate::meta::MetaCommand::UpdateTopic) in the log of the metadata shard.
 pub const TOPIC_UPDATES: u32 = 3;
+/// Peers forward requests to the coordinators of Kafka's groups, whose entries have version 2.
+pub const KAFKA_COORDINATOR: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -11,6 +11,34 @@ use crate::limits;
 
 /// The topic with the committed offsets of Kafka's consumer groups.
 pub const KAFKA_GROUPS: &str = "hcube.kafka-groups";
+/// The partitions of [`KAFKA_GROUPS`].
+pub const KAFKA_GROUPS_PARTITIONS: u16 = 16;
+
+/// [`KAFKA_GROUPS`] as a name.
+#[must_use]
+pub fn kafka_groups_topic() -> Name {
+    Name(KAFKA_GROUPS.to_owned())
+}
+
+/// A valid name that stands for any text. A text that is a valid name stands for itself. In others, `_` replaces each invalid
+/// character, and a hash of the text follows.
+#[must_use]
+pub fn alias_of(text: &str) -> Name {
+    text.parse().unwrap_or_else(|_| {
+        let valid = text.chars().take(200).map(|c| if is_name_character(c) { c } else { '_' });
+        Name(format!("{}-{:012x}", valid.collect::<String>(), xxh3_64(text.as_bytes()) >> 16))
+    })
+}
+
+/// Whether a name may be the [alias](alias_of) of another text.
+#[must_use]
+pub fn is_alias(name: &Name) -> bool {
+    name.0.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == 12 && u64::from_str_radix(hash, 16).is_ok())
+}
+
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || ['.', '_', '-'].contains(&c)
+}
 
 /// A valid name of a topic, publisher or subscriber: 1 to 255 characters of `[A-Za-z0-9._-]`, but not `.` or `..`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,10 +73,9 @@ impl std::str::FromStr for Name {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        let wrong = |c: &char| !(c.is_ascii_alphanumeric() || ['.', '_', '-'].contains(c));
         match text {
             "." | ".." => Err(NameError::Dots),
-            _ => match text.chars().find(wrong) {
+            _ => match text.chars().find(|c| !is_name_character(*c)) {
                 Some(c) => Err(NameError::Character(c)),
                 None if text.is_empty() || text.len() > limits::NAME_BYTES_MAX => {
                     Err(NameError::Length(text.len()))

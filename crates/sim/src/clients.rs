@@ -3,6 +3,8 @@
 
 mod access;
 mod greedy;
+mod kafka_consumer;
+mod kafka_group;
 mod lifecycle;
 mod pipelined;
 mod publisher;
@@ -26,6 +28,7 @@ use crate::streams::{once_in, pick};
 
 use access::AccessClient;
 use greedy::Greedy;
+use kafka_group::SimKafkaGroup;
 use lifecycle::Lifecycle;
 use pipelined::PipelinedPublisher;
 use subscriber::SimSubscriber;
@@ -68,6 +71,7 @@ pub(crate) struct Clients {
     pub greedy: Greedy,
     pub access: AccessClient,
     pub workers: Workers,
+    pub kafka_group: SimKafkaGroup,
     pub durability_checks: u64,
     pub longest_path: u64,
 }
@@ -110,6 +114,7 @@ impl Clients {
             slots,
             pipelined,
             publishers: (0..publishers).map(publisher).collect(),
+            kafka_group: SimKafkaGroup::new(topics[0].clone()),
             topics,
             publishes: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -157,6 +162,7 @@ impl Clients {
     /// Creates the consumer groups.
     pub fn create_groups(&mut self, sim: &mut Simulation) {
         self.workers.create_groups(sim, &self.topics[0]);
+        self.kafka_group.create_topic(sim);
     }
 
     /// Sends a request for every idle publisher: a retry, or a new batch if `new` is set.
@@ -280,6 +286,8 @@ impl Clients {
             self.access.handle_result(sim, reply.result);
         } else if self.workers.sent(id) {
             self.workers.handle_result(sim, id, reply.result);
+        } else if self.kafka_group.sent(id) {
+            self.kafka_group.handle_result(sim, id, &reply.result);
         } else if !self.greedy.handle_result(id, reply.result.is_ok()) {
             return Some(reply);
         }

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use hcube_broker::address_book::AddressBook;
+use hcube_broker::coordinator::CoordinatorInput;
 use hcube_broker::{Now, Peer, start};
 use hcube_consensus::Write;
+use hcube_coordinator::Coordinator;
 use hcube_core::feature;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId};
 use hcube_core::meta::{MemberAddresses, Meta};
@@ -22,6 +24,9 @@ pub(crate) use durable::AcknowledgedBatch;
 /// The process of a peer that is a member.
 pub(crate) struct Process {
     pub peer: Peer,
+    pub coordinator: Coordinator,
+    /// Inputs that the coordinator has not handled yet.
+    pub coordinator_inputs: Vec<CoordinatorInput>,
     pub log: Log<FaultyDisk>,
     pub storage: Storage<FaultyDisk>,
     /// Writes that wait for the disk.
@@ -252,6 +257,11 @@ impl Machine {
         let durable = recovery.shards.iter().map(|(shard, found)| (*shard, found.hard_state)).collect();
         let process = Process {
             peer,
+            coordinator: Coordinator::new(hcube_coordinator::Config {
+                snapshot_entries: 20,
+                ..Default::default()
+            }),
+            coordinator_inputs: Vec::new(),
             log,
             storage,
             queue: VecDeque::new(),

@@ -29,6 +29,10 @@ pub struct RunReport {
     pub leases: u64,
     /// Runs that were delivered before.
     pub redeliveries: u64,
+    /// Acknowledged offsets of a Kafka group.
+    pub kafka_commits: u64,
+    /// Assignments in that group while it had members of both protocols.
+    pub mixed_assignments: u64,
     /// Acknowledgements whose durability was checked on the disks.
     pub durability_checks: u64,
     /// Number of vertices on the longest path of a request.

@@ -6,6 +6,7 @@ use hcube_broker::{Config, MergePolicy};
 use hcube_core::feature;
 use hcube_core::ids::{ClusterId, Incarnation, Vertex};
 use hcube_core::meta::{Founder, Meta, genesis};
+use hcube_core::topic::kafka_groups_topic;
 
 use crate::admin::Administrator;
 use crate::clients::{Clients, PARTITIONS, pull, read_replica};
@@ -59,6 +60,7 @@ pub fn run(scenario: &Scenario) -> RunReport {
     run.clients.create_groups(&mut run.sim);
     run.chaos();
     run.heal();
+    run.check_kafka_group();
     run.check();
     run.check_cancellation();
     run.report()
@@ -163,6 +165,7 @@ impl Run {
             self.clients.greedy.register(&mut self.sim, &targets);
             self.clients.access.run(&mut self.sim, &targets, true);
             self.clients.workers.run(&mut self.sim, &targets, true);
+            self.clients.kafka_group.run(&mut self.sim, &targets, true);
             if once_in(&mut self.sim.streams.admin, 10) {
                 self.admin.start_random_operation(&mut self.sim, &names);
             }
@@ -233,6 +236,38 @@ impl Run {
             let lost = member && self.sim.machines[at].lost;
             if off && !refused && !gone && !lost {
                 self.sim.start(at);
+            }
+        }
+    }
+
+    /// Checks that the Kafka group settles, and that it continues unchanged after the crash of its coordinator.
+    fn check_kafka_group(&mut self) {
+        self.settle_kafka_group(true);
+        let shard = self.clients.shard(&kafka_groups_topic(), 0);
+        let leads = |at: &usize| {
+            self.sim.machines[*at].peer().and_then(|peer| peer.role(shard)).is_some_and(|role| role.leads)
+        };
+        let leader = self.sim.running_members().into_iter().find(leads);
+        if let Some(at) = leader.filter(|_| once_in(&mut self.sim.streams.groups, 4)) {
+            self.sim.crash(at);
+            self.settle_kafka_group(false);
+            self.heal();
+        }
+    }
+
+    fn settle_kafka_group(&mut self, may_change: bool) {
+        let end = self.sim.time_us + HEALING_US;
+        self.clients.kafka_group.mark();
+        while !self.clients.kafka_group.is_settled() {
+            self.restart_machines();
+            let (group, targets) = (&mut self.clients.kafka_group, self.sim.running_members());
+            check!("Kafka groups settle", self.sim.time_us < end, "{}", group.describe());
+            group.run(&mut self.sim, &targets, false);
+            self.run_for(100_000);
+            let group = &mut self.clients.kafka_group;
+            if group.has_changed() {
+                check!("Kafka groups do not rebalance without a reason", may_change, "{}", group.describe());
+                group.mark();
             }
         }
     }
@@ -378,6 +413,8 @@ impl Run {
             access_changes: self.clients.access.acknowledged,
             leases: self.clients.workers.leases,
             redeliveries: self.clients.workers.redeliveries,
+            kafka_commits: self.clients.kafka_group.commits(),
+            mixed_assignments: self.clients.kafka_group.mixed_assignments,
             durability_checks: self.clients.durability_checks,
             longest_path: self.clients.longest_path,
             coalesced_polls: sim.coalesced_polls(),

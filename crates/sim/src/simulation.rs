@@ -9,6 +9,7 @@ mod reset_founder;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_broker::coordinator::CoordinatorOutput;
 use hcube_broker::{Config, Event, Now, PublishConnection, Reply, Request, RequestId};
 use hcube_core::ids::Incarnation;
 use hcube_core::meta::Meta;
@@ -47,6 +48,10 @@ pub(crate) enum ScheduledEvent {
     /// A read, compaction or similar job is executed.
     Storage(Job),
     Event(Event),
+    /// The coordinator handles its inputs.
+    Coordinate,
+    /// Its outputs arrive at the peer, in their order.
+    Coordinated(Vec<CoordinatorOutput>),
     /// The process is started again.
     Start,
 }
@@ -323,6 +328,10 @@ impl Simulation {
             ScheduledEvent::CheckFullDisk => self.check_full_disk(at),
             ScheduledEvent::Storage(job) => self.run_job(at, job),
             ScheduledEvent::Event(event) => self.handle_event(at, event),
+            ScheduledEvent::Coordinate => self.run_coordinator(at),
+            ScheduledEvent::Coordinated(outputs) => {
+                outputs.into_iter().for_each(|output| self.handle_event(at, Event::Coordinator(output)));
+            }
             ScheduledEvent::Start if self.machines[at].is_off() => self.start(at),
             ScheduledEvent::Start => {}
         }

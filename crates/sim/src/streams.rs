@@ -13,6 +13,8 @@ pub(crate) struct RngStreams {
     pub machines: Rng,
     /// For the initial shape of the cluster.
     pub shape: Rng,
+    /// For the consumers of Kafka's groups.
+    pub groups: Rng,
 }
 
 impl RngStreams {
@@ -26,6 +28,7 @@ impl RngStreams {
             admin: root.split(),
             machines: root.split(),
             shape: root.split(),
+            groups: root.split(),
         }
     }
 }

@@ -99,6 +99,11 @@ fn acknowledged_records_survive_all_faults() {
         sum(|r| r.durability_checks),
     );
     println!(
+        "  Kafka group: {} commits, {} assignments with both protocols",
+        sum(|r| r.kafka_commits),
+        sum(|r| r.mixed_assignments),
+    );
+    println!(
         "  storage: {} compactions, {} with pinned segments, {} with merged files, {} underused segments, {} batches received by restoring replicas, {} deleted segments, {} log fetches",
         sum(|r| r.events.compactions),
         sum(|r| r.events.left_in_segments),
@@ -113,7 +118,7 @@ fn acknowledged_records_survive_all_faults() {
     for (name, count) in kinds {
         assert!(count > 0, "there were no {name}");
     }
-    let happened: [(&str, Count); 26] = [
+    let happened: [(&str, Count); 28] = [
         ("batches in Kafka's format", |r| r.kafka_batches),
         ("pipelined batches", |r| r.pipelined),
         ("compactions", |r| r.events.compactions),
@@ -139,6 +144,8 @@ fn acknowledged_records_survive_all_faults() {
         ("access changes", |r| r.access_changes),
         ("coalesced polls", |r| r.coalesced_polls),
         ("leases of consumers", |r| r.leases),
+        ("commits of a Kafka group", |r| r.kafka_commits),
+        ("assignments with both group protocols", |r| r.mixed_assignments),
         ("redeliveries", |r| r.redeliveries),
     ];
     for (name, of) in happened {

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, SystemTime};
 
+use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, ServerConfig};
 
 use crate::authority::expires_at;
-use crate::client::{HTTP_PROTOCOLS, client_config};
+use crate::client::HTTP_PROTOCOLS;
 use crate::provider::ticketer;
 use crate::{Authority, Error, pem, provider};
 
@@ -102,17 +102,6 @@ impl PeerCertificates {
         config.alpn_protocols = HTTP_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
         // Clients resume sessions without any memory of the peer.
         config.ticketer = ticketer()?;
-        Ok(config)
-    }
-
-    /// Settings for connections to peers of the same hypercube, without a protocol.
-    ///
-    /// # Errors
-    /// If the authority's certificates are invalid.
-    pub fn client_config(&self) -> Result<ClientConfig, Error> {
-        let issuer = self.issuer.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut config = client_config(Some(issuer.authority.certificates_pem().as_bytes()))?;
-        config.alpn_protocols.clear();
         Ok(config)
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use hcube_broker::coordinator::CoordinatorInput;
 use hcube_broker::{Action, BatchSource, Event, Peer, ReadPlan, Reply, RequestId, Status};
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
@@ -40,6 +41,7 @@ pub(super) struct Outputs {
     pub log: Sender<LogJob<RealDisk>>,
     pub reads: Sender<ReadJob>,
     pub maintenance: Sender<MaintenanceJob>,
+    pub coordinator: Sender<Vec<CoordinatorInput>>,
     pub links: Links,
     pub storage: Arc<Storage<RealDisk>>,
     pub throttle: Arc<IoThrottle>,
@@ -67,6 +69,8 @@ pub(super) struct Core {
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     /// Replies of this turn. They are sent together at its end, because the first one may wake another thread.
     replies_due: Vec<(RequestId, Reply)>,
+    /// Likewise for the coordinator.
+    coordinator_due: Vec<CoordinatorInput>,
     status: watch::Sender<Arc<Status>>,
     /// Time of the last status update.
     status_updated: Instant,
@@ -101,6 +105,7 @@ impl Core {
             outputs,
             replies: BTreeMap::new(),
             replies_due: Vec::new(),
+            coordinator_due: Vec::new(),
             status,
             status_updated,
             status_is_stale: true,
@@ -218,6 +223,10 @@ impl Core {
         if !Arc::ptr_eq(&self.meta.borrow(), self.peer.meta()) {
             self.meta.send_replace(Arc::clone(self.peer.meta()));
         }
+        if !self.coordinator_due.is_empty() {
+            // That thread ends after the core.
+            let _ended = self.outputs.coordinator.send(std::mem::take(&mut self.coordinator_due));
+        }
         for (id, reply) in self.replies_due.drain(..) {
             if let Some(sender) = self.replies.remove(&id) {
                 // The receiver may be gone if the client has just disconnected.
@@ -232,6 +241,7 @@ impl Core {
             Action::Write(write) => outputs.log_job(LogJob::Write(write)),
             Action::Send { to, frame } => outputs.links.send(to, frame),
             Action::Reply { id, reply } => self.replies_due.push((id, reply)),
+            Action::Coordinator(input) => self.coordinator_due.push(input),
             // Data in memory needs no reader thread, whose wake-up would cost more than the read.
             Action::Read { token, plan } if in_memory(&plan) => {
                 self.internal_events

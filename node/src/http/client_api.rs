@@ -130,7 +130,7 @@ async fn respond(
     }
     let is_safe = parts.method.is_safe();
     let context = RequestContext { service, connection: client, broker, parts, names };
-    let response = dispatch(app, operation, context, body).await?;
+    let response = dispatch(operation, context, body).await?;
     Ok(with_resources(response, client, session.resources, is_safe)?)
 }
 
@@ -168,7 +168,6 @@ async fn update_member_metrics(service: &Service, handle: &Handle) {
 }
 
 async fn dispatch(
-    app: &AppState,
     operation: Operation,
     context: RequestContext<'_>,
     body: RequestBody,
@@ -231,10 +230,10 @@ async fn dispatch(
                 }
             }
         }
-        Operation::ListKafkaGroups
-        | Operation::DescribeKafkaGroup
-        | Operation::ResetKafkaGroup
-        | Operation::DeleteKafkaGroup => return kafka_groups::serve(app, &context, operation, body).await,
+        Operation::ListKafkaGroups => kafka_groups::list(&context).await,
+        Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup => {
+            return kafka_groups::serve(&context, operation, body).await;
+        }
         Operation::DescribeCluster => {
             cluster::describe(context.service, broker, context.parts.uri.query()).await
         }

@@ -13,6 +13,7 @@ use axum::routing::any;
 use hcube_api::openapi::{Operation, Port, endpoints};
 use hcube_api::{Code, Problem};
 use hcube_core::ids::NodeId;
+use hcube_core::topic::alias_of;
 use http::Method;
 
 use super::body::Response;
@@ -79,6 +80,11 @@ fn match_endpoint(
     let mut endpoint = MatchedEndpoint { operation: *operation, names: Vec::new(), node: None };
     let parameters = parameters
         .map_err(|_not_utf8| Problem::new(Code::InvalidName, "a name in the path is not valid UTF-8"))?;
+    // The name of such a group is any text.
+    let is_kafka_group = matches!(
+        operation,
+        Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup
+    );
     for (parameter, value) in &parameters {
         if parameter == "node_id" {
             // `parse` would also accept a sign.
@@ -86,6 +92,8 @@ fn match_endpoint(
             let number = digits.and_then(|digits| digits.parse().ok());
             let invalid = || Problem::invalid("the node ID in the path is not a number");
             endpoint.node = Some(NodeId(number.ok_or_else(invalid)?));
+        } else if parameter == "group" && is_kafka_group {
+            endpoint.names.push(alias_of(value));
         } else {
             endpoint.names.push(value.parse()?);
         }

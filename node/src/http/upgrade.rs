@@ -1,4 +1,4 @@
-//! The end of HTTP on a connection that goes on with another protocol.
+//! The end of HTTP on a connection that continues with another protocol.
 
 use std::io;
 use std::pin::Pin;

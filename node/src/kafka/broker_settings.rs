@@ -1,13 +1,15 @@
 //! The settings that a peer reports as a broker. Health checks and administration tools decide by them.
 
-use super::coordinator::PARTITIONS;
+use hcube_coordinator::entry::UNUSED_MS;
+use hcube_coordinator::{classic, consumer};
+use hcube_core::topic::KAFKA_GROUPS_PARTITIONS;
+
 use super::fetch::RESPONSE_BYTES_MAX;
 use super::frame::{IDLE_TIMEOUT, REQUEST_BYTES_MAX};
+use super::groups::offsets::METADATA_BYTES_MAX;
 use super::request::KafkaContext;
-use super::stored_group::UNUSED_MS;
 use super::topic_settings::ValueKind::{Boolean, Choice, Int, List, Long};
 use super::topic_settings::{DescribedSetting, TopicSettings};
-use super::{commits, consumers, membership};
 
 /// Settings of topics, and the settings of brokers that have their defaults.
 const DEFAULTS: [(&str, &str); 22] = [
@@ -39,7 +41,7 @@ const DEFAULTS: [(&str, &str); 22] = [
 pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting> {
     let meta = context.broker.handle.meta();
     // Programs compare these numbers with that of the brokers. Behind one address, they see a single one.
-    let brokers = if context.gateway.is_some() { 1 } else { meta.members.len() };
+    let brokers = if context.shared_address.is_some() { 1 } else { meta.members.len() };
     let replicas = usize::from(meta.replication).min(brokers);
     let majority = replicas / 2 + 1;
     let (int, long, text) = (Int(0), Long(-1), Choice(&[]));
@@ -53,21 +55,21 @@ pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting
         ("delete.topic.enable", Boolean, true.to_string()),
         ("fetch.max.bytes", int, RESPONSE_BYTES_MAX.to_string()),
         ("group.consumer.assignors", List(&[]), "uniform,range".to_owned()),
-        ("group.consumer.heartbeat.interval.ms", int, consumers::INTERVAL.as_millis().to_string()),
-        ("group.consumer.session.timeout.ms", int, consumers::SESSION.as_millis().to_string()),
+        ("group.consumer.heartbeat.interval.ms", int, consumer::INTERVAL.as_millis().to_string()),
+        ("group.consumer.session.timeout.ms", int, consumer::SESSION.as_millis().to_string()),
         ("group.coordinator.rebalance.protocols", List(&[]), "classic,consumer".to_owned()),
-        ("group.initial.rebalance.delay.ms", int, membership::FIRST_DELAY.as_millis().to_string()),
-        ("group.max.session.timeout.ms", int, membership::SESSION_MAX.as_millis().to_string()),
-        ("group.max.size", int, membership::MEMBERS_MAX.to_string()),
-        ("group.min.session.timeout.ms", int, membership::SESSION_MIN.as_millis().to_string()),
+        ("group.initial.rebalance.delay.ms", int, classic::FIRST_DELAY.as_millis().to_string()),
+        ("group.max.session.timeout.ms", int, classic::SESSION_MAX.as_millis().to_string()),
+        ("group.max.size", int, classic::MEMBERS_MAX.to_string()),
+        ("group.min.session.timeout.ms", int, classic::SESSION_MIN.as_millis().to_string()),
         ("log.retention.hours", Int(-1), "-1".to_owned()),
         ("log.roll.hours", int, "168".to_owned()),
         ("min.insync.replicas", int, majority.to_string()),
         ("node.id", int, id.to_owned()),
         ("num.partitions", int, context.service.config.kafka_partitions.to_string()),
-        ("offset.metadata.max.bytes", int, commits::METADATA_BYTES_MAX.to_string()),
+        ("offset.metadata.max.bytes", int, METADATA_BYTES_MAX.to_string()),
         ("offsets.retention.minutes", int, (UNUSED_MS / 60_000).to_string()),
-        ("offsets.topic.num.partitions", int, PARTITIONS.to_string()),
+        ("offsets.topic.num.partitions", int, KAFKA_GROUPS_PARTITIONS.to_string()),
         ("offsets.topic.replication.factor", int, replicas.to_string()),
         ("process.roles", List(&[]), "broker,controller".to_owned()),
         ("socket.request.max.bytes", int, REQUEST_BYTES_MAX.to_string()),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use hcube_api::{Code, Problem};
+use hcube_api::Code;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Member, Topic};
 use hcube_core::topic::{KAFKA_GROUPS, slot_of};
@@ -14,22 +14,22 @@ use kacrab_protocol::generated::{
     MetadataResponseBroker, MetadataResponseData, MetadataResponsePartition, MetadataResponseTopic,
 };
 
-use super::coordinator::{create_log, member_of, shard_of};
-use super::gateway::Gateway;
+use super::error::{self, KafkaError};
+use super::groups;
 use super::names::{TopicKey, uuid};
 use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
-use super::{error, groups};
 use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
+use crate::service::connection::SharedAddress;
 use crate::service::member_status::MemberStates;
 
 /// The kind of a coordinator's key: the name of a consumer group.
 const GROUP: i8 = 0;
 
 /// The id of the only broker of a client that reaches all peers at one address.
-const GATEWAY_ID: i32 = 0;
+const SHARED_ID: i32 = 0;
 
 /// A peer as a broker. Its id is the vertex, because a replaced peer keeps its place.
 struct Broker {
@@ -40,8 +40,8 @@ struct Broker {
 }
 
 impl Broker {
-    fn gateway(gateway: &Gateway) -> Self {
-        Self { id: GATEWAY_ID, host: gateway.host.clone(), port: gateway.port, rack: None }
+    fn shared(address: &SharedAddress) -> Self {
+        Self { id: SHARED_ID, host: address.host.clone().into(), port: address.port.into(), rack: None }
     }
 
     fn new(member: &Member) -> Option<Self> {
@@ -59,7 +59,7 @@ impl Broker {
 /// The hypercube as a client sees it.
 struct Brokers<'c> {
     view: ClusterView,
-    gateway: Option<&'c Gateway>,
+    shared: Option<&'c SharedAddress>,
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
     is_isolated: bool,
@@ -68,20 +68,20 @@ struct Brokers<'c> {
 impl<'c> Brokers<'c> {
     fn new(context: &'c KafkaContext) -> Self {
         let view = context.broker.view();
-        let gateway = context.gateway.as_deref();
+        let shared = context.shared_address.as_deref();
         let mut down = BTreeSet::new();
         let is_isolated = context.broker.is_isolated();
         // The clients of an isolated peer need the addresses of the others.
-        if gateway.is_none() && !is_isolated {
+        if shared.is_none() && !is_isolated {
             let states = MemberStates::new(&view);
             down.extend(view.meta.members.keys().filter(|node| states.is_up(**node) == Some(false)));
         }
-        Self { view, gateway, down, is_isolated }
+        Self { view, shared, down, is_isolated }
     }
 
     fn all(&self) -> Vec<Broker> {
-        match self.gateway {
-            Some(gateway) => vec![Broker::gateway(gateway)],
+        match self.shared {
+            Some(address) => vec![Broker::shared(address)],
             None => {
                 let up = self.view.meta.members.values().filter(|member| !self.down.contains(&member.node));
                 up.filter_map(Broker::new).collect()
@@ -91,7 +91,7 @@ impl<'c> Brokers<'c> {
 
     fn id_of(&self, node: NodeId) -> Option<i32> {
         let member = self.view.meta.members.get(&node)?;
-        Some(if self.gateway.is_some() { GATEWAY_ID } else { member.vertex.0.into() })
+        Some(if self.shared.is_some() { SHARED_ID } else { member.vertex.0.into() })
     }
 
     /// The leader of a shard, or else a peer that is up and forwards requests to the next one.
@@ -170,33 +170,24 @@ pub(super) async fn find_coordinator(
     }
 }
 
-/// The client address of the peer that coordinates a group, if this is another one and the client cannot connect to it.
-pub(super) fn coordinator_behind_gateway(context: &KafkaContext, group: &KafkaString) -> Option<String> {
-    context.gateway.as_ref()?;
-    let (view, partition) = (context.broker.view(), groups::partition(&context.broker, group).ok()?);
-    let leader = view.leader(shard_of(&view, partition)?).filter(|leader| *leader != view.status.node)?;
-    view.meta.members.get(&leader).map(|member| member.client_address.clone())
-}
-
-/// The client addresses of all other peers, if the client cannot connect to them.
-pub(super) fn others_behind_gateway(context: &KafkaContext) -> Vec<String> {
-    let view = context.broker.view();
-    let others = view.meta.members.values().filter(|member| member.node != view.status.node);
-    let others = others.filter(|_| context.gateway.is_some());
-    others.map(|member| member.client_address.clone()).collect()
-}
-
-async fn coordinator(context: &KafkaContext, group: &KafkaString) -> Result<Broker, (i16, String)> {
-    let refuse = |problem: Problem| (groups::code(&problem), problem.detail.to_string());
-    let partition = groups::partition(&context.broker, group).map_err(refuse)?;
-    create_log(&context.broker).await.map_err(refuse)?;
-    if let Some(gateway) = &context.gateway {
-        return Ok(Broker::gateway(gateway));
+/// Any peer would serve the group, but its coordinator saves a hop.
+async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broker, (i16, String)> {
+    let broker = &context.broker;
+    let group = broker
+        .kafka_group(name.as_str())
+        .or_else(|problem| broker.caller.watched_group(name.as_str()).ok_or(problem));
+    let group =
+        group.map_err(|problem| (groups::code(&problem.clone().into()), problem.detail.to_string()))?;
+    if let Some(address) = &context.shared_address {
+        return Ok(Broker::shared(address));
     }
     let unavailable = |detail| (ErrorCode::CoordinatorNotAvailable.into(), detail);
-    let member = member_of(&context.broker, partition).await;
-    let member = member.map_err(|problem| unavailable(problem.detail.to_string()))?;
-    Broker::new(&member).ok_or_else(|| unavailable("the coordinator has no address".to_owned()))
+    let node = broker
+        .find_coordinator(group.partition())
+        .await
+        .map_err(|problem| unavailable(problem.detail.to_string()))?;
+    let found = broker.handle.meta().members.get(&node).and_then(Broker::new);
+    found.ok_or_else(|| unavailable("the coordinator has no address".to_owned()))
 }
 
 /// `topics` is `None` for all of them.
@@ -251,8 +242,8 @@ async fn find_topic(
     let key = TopicKey::new(wanted.name.clone().unwrap_or_default(), wanted.topic_id);
     match try_find(context, &key, may_create).await {
         Ok(topic) => describe_topic(brokers, &topic),
-        Err(problem) => {
-            let code = error::code_or(&problem, ErrorCode::LeaderNotAvailable);
+        Err(error) => {
+            let code = error.code(|problem| error::code_or(problem, ErrorCode::LeaderNotAvailable));
             MetadataResponseTopic::default()
                 .with_error_code(code)
                 .with_name(Some(key.text))
@@ -262,11 +253,16 @@ async fn find_topic(
     }
 }
 
-async fn try_find(context: &KafkaContext, key: &TopicKey, may_create: bool) -> Result<Arc<Topic>, Problem> {
-    let name = key.name(&context.broker)?;
-    match context.broker.topic(&name, TopicAccess::Describe).await {
-        Err(problem) if problem.code == Code::UnknownTopic && may_create && key.id.is_nil() => {
-            create_on_first_use(context, &name).await
+async fn try_find(
+    context: &KafkaContext,
+    key: &TopicKey,
+    may_create: bool,
+) -> Result<Arc<Topic>, KafkaError> {
+    match key.find(&context.broker, TopicAccess::Describe).await {
+        Err(KafkaError::Service(problem))
+            if problem.code == Code::UnknownTopic && may_create && key.id.is_nil() =>
+        {
+            Ok(create_on_first_use(context, &key.name(&context.broker)?).await?)
         }
         found => found,
     }

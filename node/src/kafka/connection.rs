@@ -10,12 +10,12 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
+use hcube_core::feature;
 use kacrab_protocol::generated::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::coordinator::Coordinators;
 use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
@@ -37,11 +37,10 @@ const IN_FLIGHT_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct KafkaConnection {
     pub service: Arc<Service>,
-    pub coordinators: Arc<Coordinators>,
     pub client: ClientConnection,
     /// Whether this peer has TLS, and the client does not use it.
     pub lacks_tls: bool,
-    pub shared_address: Option<SharedAddress>,
+    pub shared_address: Option<Arc<SharedAddress>>,
 }
 
 /// A response, and what its request uses until it is sent.
@@ -188,8 +187,7 @@ impl KafkaConnection {
             broker: broker.map_err(|problem| self.refuse(&mut request, problem))?,
             client: self.client.remote,
             client_id: std::mem::take(&mut request.client_id),
-            coordinators: Arc::clone(&self.coordinators),
-            gateway: login.gateway(self.shared_address.as_ref()),
+            shared_address: self.shared_address.clone(),
         };
         request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {
@@ -212,6 +210,7 @@ impl KafkaConnection {
             let service = Arc::clone(&context.service);
             let broker = context.broker.clone();
             let client = context.client;
+            let is_shared = context.shared_address.is_some();
             let turn = if let Some(turns) = turns { Some(turns.lock_owned().await) } else { None };
             // Other requests may follow while a consumer waits for the rebalance.
             let _turn = turn.filter(|_| request.key != ApiKey::JoinGroup);
@@ -220,16 +219,13 @@ impl KafkaConnection {
                 None => match request.serve(context, &mut resources.memory).await {
                     Ok(bytes) => Ok(Some(bytes)),
                     Err(error) => {
-                        // The other reason is a coordinator that cannot be reached.
-                        let is_malformed = error.is::<kacrab_protocol::ProtocolError>();
-                        let code = if is_malformed { Code::InvalidArgument } else { Code::NotReady };
-                        request.outcome.fail(code.status().as_u16());
+                        request.outcome.fail(Code::InvalidArgument.status().as_u16());
                         Err(io::Error::other(error))
                     }
                 },
             };
             request.finish(&service, client, Some(&broker.caller));
-            let is_last = is_last(&request, &broker)?;
+            let is_last = is_last(&request, &broker, is_shared)?;
             resources.memory = resources.memory.waiting_for_client();
             Ok(Reply { bytes: served?, is_last, _resources: Some((resources, memory)) })
         }))
@@ -261,15 +257,19 @@ impl KafkaConnection {
     }
 }
 
-/// Whether the client has to connect again after this response. It then finds another peer than an isolated one.
+/// Whether the client has to connect again after this response. It then finds another peer than an isolated one. During an
+/// update, one behind a shared address finds a peer that can reach an older coordinator.
 ///
 /// # Errors
 /// If the token has expired during the request. The response would look like a wrong password, which clients do not retry.
-fn is_last(request: &KafkaRequest, broker: &BrokerClient) -> io::Result<bool> {
+fn is_last(request: &KafkaRequest, broker: &BrokerClient, is_shared: bool) -> io::Result<bool> {
     if request.outcome.status() == Code::Unauthorized.status() {
         return Err(io::Error::other("the token is no longer valid"));
     }
-    Ok(request.outcome.lacks_progress() && broker.is_isolated())
+    let is_for_group = has_turn(request.key) || matches!(request.key, ApiKey::Heartbeat | ApiKey::SyncGroup);
+    let is_updated =
+        || is_shared && is_for_group && broker.handle.meta().feature_level < feature::KAFKA_COORDINATOR;
+    Ok(request.outcome.lacks_progress() && (broker.is_isolated() || is_updated()))
 }
 
 /// Whether a request for a group is served after earlier ones of its connection.

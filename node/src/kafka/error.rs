@@ -8,11 +8,41 @@ use crate::service::caller::RESERVED_TOPIC;
 
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
-const EXACT_CODE: &str = "kafka_code";
 
-/// A problem that only Kafka's protocol has.
-pub(super) fn exactly(code: ErrorCode, detail: impl Into<String>) -> Problem {
-    Problem::invalid(detail).with(EXACT_CODE, i16::from(code))
+/// Why a part of a request has failed.
+#[derive(Debug, Clone)]
+pub(super) enum KafkaError {
+    /// A problem that all protocols have. Its code depends on the kind of the request.
+    Service(Problem),
+    /// One that only Kafka's protocol has, with its message.
+    Protocol(ErrorCode, String),
+}
+
+impl From<Problem> for KafkaError {
+    fn from(problem: Problem) -> Self {
+        Self::Service(problem)
+    }
+}
+
+impl KafkaError {
+    pub fn exactly(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::Protocol(code, message.into())
+    }
+
+    /// `translate` has the codes of this kind of request.
+    pub fn code(&self, translate: impl FnOnce(&Problem) -> i16) -> i16 {
+        match self {
+            Self::Service(problem) => translate(problem),
+            Self::Protocol(code, _) => (*code).into(),
+        }
+    }
+
+    pub fn message(&self) -> Option<KafkaString> {
+        match self {
+            Self::Service(problem) => message(problem),
+            Self::Protocol(_, message) => Some(message.clone().into()),
+        }
+    }
 }
 
 /// The error code for a change of a topic.
@@ -43,11 +73,7 @@ pub(super) fn read_code(problem: &Problem) -> i16 {
 
 /// `temporary` is the code after which clients repeat this kind of request.
 pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
-    if let Some(code) = problem.extra.get(EXACT_CODE).and_then(|code| i16::try_from(code.as_i64()?).ok()) {
-        return code;
-    }
     let code = match problem.code {
-        Code::UnknownTopic if problem.extra.contains_key("by_id") => ErrorCode::UnknownTopicId,
         Code::UnknownTopic | Code::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Code::TopicExists => ErrorCode::TopicAlreadyExists,
         Code::InvalidName => ErrorCode::InvalidTopicException,

@@ -13,7 +13,7 @@ use kacrab_protocol::generated::fetch_request::{FetchPartition, FetchRequestData
 use kacrab_protocol::generated::fetch_response::{FetchResponseData, FetchableTopicResponse, PartitionData};
 use tokio::time::{Instant, sleep};
 
-use super::error;
+use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
 use super::request::KafkaContext;
 use crate::service::blocking::run_blocking;
@@ -31,12 +31,12 @@ const WAIT_MS_MAX: u32 = 60_000;
 const READS_MAX: u32 = 10;
 
 /// What a partition of the response has.
-type Fetched = Result<TopicChunk, Problem>;
+type Fetched = Result<TopicChunk, KafkaError>;
 
 /// A partition that the client wants to read.
 struct Position<'r> {
     wanted: &'r FetchPartition,
-    topic: Result<Arc<Topic>, Problem>,
+    topic: Result<Arc<Topic>, KafkaError>,
 }
 
 /// Reads the available records. Waits if they are fewer than the consumer wants.
@@ -48,10 +48,7 @@ pub(super) async fn fetch(
     let mut positions = Vec::new();
     for topic in &request.topics {
         let key = TopicKey::new(topic.topic.clone(), topic.topic_id);
-        let found = match key.name(&context.broker) {
-            Ok(name) => context.broker.topic(&name, SUBSCRIBE).await,
-            Err(problem) => Err(problem),
-        };
+        let found = key.find(&context.broker, SUBSCRIBE).await;
         positions.extend(topic.partitions.iter().map(|wanted| Position { wanted, topic: found.clone() }));
     }
     let bytes_max = request.max_bytes.clamp(1, RESPONSE_BYTES_MAX);
@@ -136,7 +133,7 @@ async fn read(context: &KafkaContext, position: &Position<'_>, bytes_max: i32, w
     let limits = ReadLimits { records, bytes: u32::try_from(bytes).unwrap_or(1).max(1), wait_ms };
     let (broker, replica) = (context.broker.clone(), None);
     let reader = TopicReader { broker, topic, replica, leader: false, skips_deleted: false };
-    reader.read_stored(partition, from, limits).await
+    Ok(reader.read_stored(partition, from, limits).await?)
 }
 
 /// Waits for the first record in any of the partitions.
@@ -170,8 +167,8 @@ async fn encode(
     let data =
         PartitionData::default().with_partition_index(wanted.partition).with_preferred_read_replica(-1);
     let encoded = match result {
-        Ok(chunk) => try_encode(memory, chunk, stamps).await,
-        Err(problem) => Err(problem),
+        Ok(chunk) => try_encode(memory, chunk, stamps).await.map_err(Into::into),
+        Err(error) => Err(error),
     };
     match encoded {
         Ok((chunk, records)) => {
@@ -181,8 +178,8 @@ async fn encode(
                 .with_log_start_offset(chunk.log_start.cast_signed())
                 .with_records(Some(records.into()))
         }
-        Err(problem) => data
-            .with_error_code(error::read_code(&problem))
+        Err(error) => data
+            .with_error_code(error.code(error::read_code))
             .with_high_watermark(-1)
             .with_last_stable_offset(-1)
             .with_log_start_offset(-1)

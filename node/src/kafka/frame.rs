@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use hcube_api::Problem;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::service::admission::ClientConnection;
 use crate::service::memory::Reservation;
@@ -20,6 +20,8 @@ const RESERVE_RATIO: usize = 16;
 const MEMORY_RETRY: Duration = Duration::from_millis(5);
 /// Room for the beginning of a request, so that a small one needs a single read.
 const READ_BYTES: usize = 4 << 10;
+/// A larger buffer is kept for this long. Filling new pages for each request would cost more than reading it.
+const BUFFER_TIMEOUT: Duration = Duration::from_millis(100);
 /// A connection without requests is closed after this time. Clients close theirs after nine minutes.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 /// How long the client has to send a request after its first byte, and to read a response.
@@ -79,13 +81,10 @@ impl FrameBuffer {
                     return Err(io::Error::other(format!("a request has {length} bytes")));
                 }
                 let received = self.bytes.len().min(length + 4);
+                // Requests that each hold a part of their memory would wait for each other.
+                let is_reserved = received > UNRESERVED_BYTES_MAX && RESERVE_RATIO * received >= length;
                 if received > UNRESERVED_BYTES_MAX {
-                    // Requests that each hold a part of their memory would wait for each other.
-                    self.reserve(
-                        client,
-                        if RESERVE_RATIO * received >= length { length + 4 } else { received },
-                    )
-                    .await?;
+                    self.reserve(client, if is_reserved { length + 4 } else { received }).await?;
                 }
                 if self.bytes.len() >= length + 4 {
                     self.bytes.advance(4);
@@ -94,9 +93,17 @@ impl FrameBuffer {
                     let memory = self.memory.take().unwrap_or_else(|| client.request_memory());
                     return Ok(Some((frame, memory.received())));
                 }
-                self.bytes.reserve((length + 4 - self.bytes.len()).min(256 << 10));
-            } else {
+                let missing = length + 4 - self.bytes.len();
+                self.bytes.reserve(if is_reserved { missing } else { missing.min(256 << 10) });
+            } else if !self.bytes.try_reclaim(UNRESERVED_BYTES_MAX) {
                 self.bytes.reserve(READ_BYTES);
+            } else if self.bytes.is_empty() {
+                match timeout(BUFFER_TIMEOUT, reader.read_buf(&mut self.bytes)).await {
+                    Ok(Ok(1..)) => {}
+                    Ok(ended) => return ended.map(|_| None),
+                    Err(_elapsed) => self.bytes = BytesMut::new(),
+                }
+                continue;
             }
             let deadline = match (self.bytes.is_empty(), self.begun) {
                 (true, _) => Instant::now() + IDLE_TIMEOUT,

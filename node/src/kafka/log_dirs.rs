@@ -32,7 +32,7 @@ pub(super) async fn describe(
     let node = context.broker.handle.node();
     // The only broker behind a gateway has all partitions.
     let is_here = |placement: &Placement| {
-        context.gateway.is_some() || placement.replicas().any(|replica| replica.node == node)
+        context.shared_address.is_some() || placement.replicas().any(|replica| replica.node == node)
     };
     let mut topics = Vec::new();
     for topic in meta.topics().cloned().collect::<Vec<_>>() {

@@ -6,20 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hcube_api::{Code, Problem};
-use hcube_tls::tokio_rustls::TlsConnector;
 use kacrab_protocol::generated::{
     ErrorCode, SaslAuthenticateRequestData, SaslAuthenticateResponseData, SaslHandshakeRequestData,
 };
 use tokio::time::{Instant, sleep, timeout};
 
 use super::frame::refused;
-use super::gateway::{self, Gateway};
 use super::request::KafkaRequest;
 use super::sasl::{Mechanism, handshake};
 use crate::service::Service;
 use crate::service::admission::{ClientConnection, Senders, Session, not_administrator};
 use crate::service::caller::Caller;
-use crate::service::connection::SharedAddress;
 use crate::service::ending::is_refusal;
 
 /// A request waits this long while the peer is not ready or overloaded, before the connection is closed.
@@ -42,10 +39,7 @@ struct LoginState {
     mechanism: Option<Mechanism>,
     /// Whether the next frame is the message of the mechanism, without a request around it.
     expects_message: bool,
-    /// Whether the client is another peer, which passes on requests for a coordinator.
-    is_peer: bool,
     token: Vec<u8>,
-    gateway: Option<Arc<Gateway>>,
 }
 
 impl<'c> KafkaLogin<'c> {
@@ -60,7 +54,6 @@ impl<'c> KafkaLogin<'c> {
         let mut state = self.state();
         state.mechanism = mechanism;
         state.expects_message = mechanism.is_some() && request.version == 0;
-        state.is_peer = request.client_id == gateway::CLIENT_ID;
         if mechanism.is_none() {
             request.outcome.fail(Code::Unauthorized.status().as_u16());
         }
@@ -173,21 +166,6 @@ impl<'c> KafkaLogin<'c> {
             let delay = delay.filter(|delay| began.elapsed() + *delay <= wait_max).ok_or(problem)?;
             sleep(delay).await;
         }
-    }
-
-    /// The gateway of a client that has called a shared address, with its current token.
-    pub fn gateway(&self, address: Option<&SharedAddress>) -> Option<Arc<Gateway>> {
-        let SharedAddress { host, port, tls } = address?;
-        let LoginState { token, gateway, is_peer, .. } = &mut *self.state();
-        // Peers call each other by IP address, like a client outside. Their requests must not be passed on again.
-        if *is_peer {
-            return None;
-        }
-        if gateway.as_ref().is_none_or(|gateway| !gateway.has_token(token)) {
-            let tls = TlsConnector::from(Arc::clone(tls));
-            *gateway = Some(Arc::new(Gateway::new(host, *port, tls, token.clone())));
-        }
-        gateway.clone()
     }
 
     fn state(&self) -> MutexGuard<'_, LoginState> {

@@ -1,13 +1,18 @@
 //! Names and numbers of topics and partitions in requests.
 
+use std::sync::Arc;
+
 use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
+use kacrab_protocol::generated::ErrorCode;
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
+use super::error::KafkaError;
 use crate::service::broker::BrokerClient;
+use crate::service::caller::TopicAccess;
 
 /// How a request names a topic: with its name, or in newer versions with its id.
 #[derive(Debug, Clone)]
@@ -26,13 +31,19 @@ impl TopicKey {
     /// The name of the topic.
     ///
     /// # Errors
-    /// `invalid-name`; `unknown-topic` if no topic has the id.
-    pub fn name(&self, broker: &BrokerClient) -> Result<Name, Problem> {
+    /// `invalid-name`, or if no topic has the id.
+    pub fn name(&self, broker: &BrokerClient) -> Result<Name, KafkaError> {
         if self.id.is_nil() {
-            return parse_name(&self.text);
+            return Ok(parse_name(&self.text)?);
         }
         let topic = broker.handle.meta().topic_by_id(topic_id(self.id)).map(|topic| topic.name.clone());
-        topic.ok_or_else(|| Problem::new(Code::UnknownTopic, "no topic has this ID").with("by_id", true))
+        topic.ok_or_else(|| KafkaError::exactly(ErrorCode::UnknownTopicId, "no topic has this ID"))
+    }
+
+    /// # Errors
+    /// Those of [`Self::name`] and of [`BrokerClient::topic`].
+    pub async fn find(&self, broker: &BrokerClient, access: TopicAccess) -> Result<Arc<Topic>, KafkaError> {
+        Ok(broker.topic(&self.name(broker)?, access).await?)
     }
 }
 

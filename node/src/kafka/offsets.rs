@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use hcube_api::Problem;
 use hcube_broker::Request as BrokerRequest;
 use hcube_broker::request::StartPosition;
 use hcube_core::access::Verb;
@@ -15,7 +14,7 @@ use kacrab_protocol::generated::{
     ListOffsetsRequestData, ListOffsetsResponseData, ListOffsetsTopicResponse,
 };
 
-use super::error;
+use super::error::{self, KafkaError};
 use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
 use super::topic_settings::is_exempt_from_compact_rules;
@@ -49,15 +48,15 @@ pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData)
         let lookups = topic.partitions.into_iter().map(|partition| async move {
             let found = match name {
                 Ok(name) => find(context, name, &partition).await,
-                Err(problem) => Err(problem.clone()),
+                Err(problem) => Err(problem.clone().into()),
             };
             let response = ListOffsetsPartitionResponse::default()
                 .with_partition_index(partition.partition_index)
                 .with_leader_epoch(-1);
             match found {
                 Ok((offset, timestamp)) => response.with_offset(offset).with_timestamp(timestamp),
-                Err(problem) => {
-                    response.with_error_code(error::read_code(&problem)).with_offset(-1).with_timestamp(-1)
+                Err(error) => {
+                    response.with_error_code(error.code(error::read_code)).with_offset(-1).with_timestamp(-1)
                 }
             }
         });
@@ -73,7 +72,11 @@ async fn find(
     context: &KafkaContext,
     name: &Name,
     wanted: &ListOffsetsPartition,
-) -> Result<(i64, i64), Problem> {
+) -> Result<(i64, i64), KafkaError> {
+    if wanted.timestamp < LATEST_TIERED {
+        let detail = format!("there is no position {}", wanted.timestamp);
+        return Err(KafkaError::exactly(ErrorCode::UnsupportedVersion, detail));
+    }
     let partition = partition_number(wanted.partition_index)?;
     let lookup = |topic| async move {
         let (broker, replica) = (context.broker.clone(), None);
@@ -86,17 +89,13 @@ async fn find(
             LATEST => return offset(StartPosition::Latest).await,
             EARLIEST | EARLIEST_LOCAL => return offset(StartPosition::Earliest).await,
             GREATEST_TIMESTAMP => TimeTarget::Greatest,
-            from_ms @ 0.. => TimeTarget::From(from_ms),
             LATEST_TIERED => return Ok((-1, -1)),
-            other => {
-                let detail = format!("there is no position {other}");
-                return Err(error::exactly(ErrorCode::UnsupportedVersion, detail));
-            }
+            from_ms => TimeTarget::From(from_ms),
         };
         let found = reader.find_time(partition, target).await?;
         Ok(found.map_or((-1, -1), |found| (found.offset.cast_signed(), found.timestamp_ms)))
     };
-    context.broker.with_topic(name, SUBSCRIBE, lookup).await
+    Ok(context.broker.with_topic(name, SUBSCRIBE, lookup).await?)
 }
 
 pub(super) async fn delete_records(
@@ -109,14 +108,14 @@ pub(super) async fn delete_records(
         for partition in topic.partitions {
             let deleted = match parse_name(&topic.name) {
                 Ok(name) => delete_before(&context, &name, partition.partition_index, partition.offset).await,
-                Err(problem) => Err(problem),
+                Err(problem) => Err(problem.into()),
             };
             context.audit("DeleteRecords", &topic.name, deleted.as_ref().map(drop));
             let result =
                 DeleteRecordsPartitionResult::default().with_partition_index(partition.partition_index);
             partitions.push(match deleted {
                 Ok(low_watermark) => result.with_low_watermark(low_watermark),
-                Err(problem) => result.with_error_code(error::code(&problem)).with_low_watermark(-1),
+                Err(refusal) => result.with_error_code(refusal.code(error::code)).with_low_watermark(-1),
             });
         }
         topics.push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
@@ -125,7 +124,12 @@ pub(super) async fn delete_records(
 }
 
 /// Deletes the records before an offset. -1 stands for all.
-async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: i64) -> Result<i64, Problem> {
+async fn delete_before(
+    context: &KafkaContext,
+    name: &Name,
+    index: i32,
+    offset: i64,
+) -> Result<i64, KafkaError> {
     let from =
         if offset == LATEST { StartPosition::Latest } else { StartPosition::Offset(offset.cast_unsigned()) };
     let delete = |topic: Arc<Topic>| async move {
@@ -134,7 +138,7 @@ async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: 
         let settings = meta.typed_settings(topic.id);
         if settings.compacts && !settings.deletes && !is_exempt_from_compact_rules(&meta, name) {
             let detail = format!("topic {name} has cleanup.policy=compact; add delete to it first");
-            return Err(error::exactly(ErrorCode::PolicyViolation, detail));
+            return Ok(Err(KafkaError::exactly(ErrorCode::PolicyViolation, detail)));
         }
         let broker = context.broker.clone();
         let reader = TopicReader {
@@ -150,7 +154,7 @@ async fn delete_before(context: &KafkaContext, name: &Name, index: i32, offset: 
             let request = BrokerRequest::DeleteRecords { topic: topic_ref(&topic), partition, before };
             context.broker.request(request).await?;
         }
-        Ok(before.cast_signed())
+        Ok(Ok(before.cast_signed()))
     };
-    context.broker.with_topic(name, TopicAccess::Use(Verb::Delete), delete).await
+    context.broker.with_topic(name, TopicAccess::Use(Verb::Delete), delete).await?
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
-use hcube_broker::first_batches::FirstBatches;
+use hcube_broker::open_batches::OpenBatches;
 use hcube_broker::{Answer, Request as BrokerRequest};
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Topic, TypedSettings};
@@ -19,8 +19,7 @@ use kacrab_protocol::generated::{
     ProduceRequestData, ProduceResponseData, TopicProduceResponse,
 };
 
-use super::error;
-use super::last_batches::LastBatches;
+use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
 use super::request::{KafkaContext, KafkaRequest};
 use super::validate::{parse_batch, validate};
@@ -31,8 +30,7 @@ use crate::service::broker::{BrokerClient, topic_ref};
 #[derive(Debug, Clone)]
 pub(super) struct ProducerConnection {
     appender: OrderedAppender,
-    first_batches: Arc<Mutex<FirstBatches<(Name, i32)>>>,
-    last_batches: Arc<Mutex<LastBatches>>,
+    open_batches: Arc<Mutex<OpenBatches<(Name, i32)>>>,
     opened: Instant,
 }
 
@@ -47,12 +45,7 @@ type Target = (Arc<Topic>, TypedSettings);
 
 impl ProducerConnection {
     pub fn new() -> Self {
-        Self {
-            appender: OrderedAppender::new(),
-            first_batches: Arc::default(),
-            last_batches: Arc::default(),
-            opened: Instant::now(),
-        }
+        Self { appender: OrderedAppender::new(), open_batches: Arc::default(), opened: Instant::now() }
     }
 
     /// Decodes a request, and sends its batches to the core. The next request of the connection must wait until that is done.
@@ -61,20 +54,23 @@ impl ProducerConnection {
         broker: &BrokerClient,
         request: &mut KafkaRequest,
     ) -> kacrab_protocol::Result<Upload> {
-        let body = ProduceRequestData::read(&mut request.body, request.version)?;
+        // No part of the frame is kept, so that the connection can read the next request into its buffer.
+        let body = ProduceRequestData::read(&mut std::mem::take(&mut request.body), request.version)?;
         let mut topics = Vec::with_capacity(body.topic_data.len());
         for data in body.topic_data {
-            let key = TopicKey::new(data.name, data.topic_id);
+            let key = TopicKey::new(data.name.to_string().into(), data.topic_id);
             let name = match body.acks {
                 -1..=1 => key.name(broker),
-                _ => Err(error::exactly(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or all")),
+                _ => Err(KafkaError::exactly(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or all")),
             };
             let mut responses = Vec::with_capacity(data.partition_data.len());
             match name {
                 Ok(name) => {
                     let indexes =
                         data.partition_data.iter().filter_map(|data| u16::try_from(data.index).ok());
-                    let target = publish_target(broker, &name, indexes.max().unwrap_or_default()).await;
+                    let target = publish_target(broker, &name, indexes.max().unwrap_or_default())
+                        .await
+                        .map_err(Into::into);
                     for partition in data.partition_data {
                         let bytes = partition.records.unwrap_or_default();
                         responses
@@ -97,7 +93,7 @@ impl ProducerConnection {
         &self,
         broker: &BrokerClient,
         partition: (Name, i32),
-        target: &Result<Target, Problem>,
+        target: &Result<Target, KafkaError>,
         bytes: Bytes,
     ) -> BoxFuture<'static, PartitionProduceResponse> {
         let index = partition.1;
@@ -107,9 +103,9 @@ impl ProducerConnection {
         };
         let now_ms = u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
         let has_sequence = producer.id != ProducerId::NONE;
-        let may_begin = has_sequence && self.first_batches().arrived(&partition, producer, now_ms);
-        let succession =
-            has_sequence.then(|| self.last_batches().arrived(&partition, producer, sent.records_count()));
+        let open = has_sequence
+            .then(|| self.open_batches().arrived(&partition, producer, sent.records_count(), now_ms));
+        let may_begin = open.is_some_and(|batch| batch.may_begin);
         let appended = match target {
             Ok(target) => self.append(broker, target, index, (producer, sent), may_begin).await,
             Err(problem) => Err(problem.clone()),
@@ -120,16 +116,14 @@ impl ProducerConnection {
                 Ok(response) => response.await,
                 Err(problem) => refuse(index, &problem),
             };
-            let Some(succession) = succession else { return response };
+            let Some(batch) = open else { return response };
+            let mut batches = connection.open_batches();
             let is_gap = ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber;
-            if is_gap && succession.awaits_previous() {
+            if is_gap && batches.awaits_previous(&partition, batch) {
                 response = refuse_successor(index);
             }
             if !ErrorCode::from(response.error_code).is_retriable() {
-                succession.end();
-                if may_begin {
-                    connection.first_batches().ended(&partition, producer);
-                }
+                batches.ended(&partition, batch);
             }
             response
         })
@@ -142,7 +136,7 @@ impl ProducerConnection {
         index: i32,
         (producer, sent): (BatchProducer, KafkaBatch),
         may_begin: bool,
-    ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, Problem> {
+    ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, KafkaError> {
         let partition = existing_partition(topic, index)?;
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;
         let appended = self.appender.append(broker, topic, partition, batch, may_begin)?;
@@ -159,24 +153,20 @@ impl ProducerConnection {
                         -1
                     }),
                 Err(problem) if error::code(&problem) != i16::from(ErrorCode::UnknownProducerId) => {
-                    refuse(index, &problem)
+                    refuse(index, &problem.into())
                 }
                 Err(_) if !may_begin => refuse_successor(index),
                 // The leader has an older version. The Java client only takes a new epoch if it knows where the log begins.
                 Err(problem) => {
                     let log_start = Box::pin(log_start(&broker, &topic, partition)).await;
-                    refuse(index, &problem).with_log_start_offset(log_start.unwrap_or(-1))
+                    refuse(index, &problem.into()).with_log_start_offset(log_start.unwrap_or(-1))
                 }
             }
         })
     }
 
-    fn first_batches(&self) -> MutexGuard<'_, FirstBatches<(Name, i32)>> {
-        self.first_batches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn last_batches(&self) -> MutexGuard<'_, LastBatches> {
-        self.last_batches.lock().unwrap_or_else(PoisonError::into_inner)
+    fn open_batches(&self) -> MutexGuard<'_, OpenBatches<(Name, i32)>> {
+        self.open_batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -196,18 +186,18 @@ impl Upload {
     }
 }
 
-fn refuse(index: i32, problem: &Problem) -> PartitionProduceResponse {
+fn refuse(index: i32, refusal: &KafkaError) -> PartitionProduceResponse {
     PartitionProduceResponse::default()
         .with_index(index)
-        .with_error_code(error::publish_code(problem))
-        .with_error_message(error::message(problem))
+        .with_error_code(refusal.code(error::publish_code))
+        .with_error_message(refusal.message())
         .with_base_offset(-1)
 }
 
 /// A temporary error for a batch that was sent behind a failed one.
 fn refuse_successor(index: i32) -> PartitionProduceResponse {
     let detail = "an earlier batch of this producer has failed; send both again";
-    refuse(index, &Problem::new(Code::Overloaded, detail))
+    refuse(index, &Problem::new(Code::Overloaded, detail).into())
 }
 
 /// The first stored offset of a partition.

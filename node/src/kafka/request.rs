@@ -13,14 +13,13 @@ use kacrab_protocol::generated::{
 };
 use kacrab_protocol::version::{request_header_version, response_header_version};
 
-use super::coordinator::Coordinators;
 use super::frame::frame;
-use super::gateway::Gateway;
 use super::outcome::{KafkaOutcome, KafkaResponse};
 use crate::service::Service;
 use crate::service::audit::{AuditOutcome, AuditedRequest};
 use crate::service::broker::BrokerClient;
 use crate::service::caller::Caller;
+use crate::service::connection::SharedAddress;
 use crate::service::ending::EndedRequest;
 
 /// The requests that this peer serves, and their versions: those of Kafka 4.
@@ -89,14 +88,13 @@ pub(super) struct KafkaContext {
     /// Address of the client, or of a proxy before it.
     pub client: IpAddr,
     pub client_id: String,
-    pub coordinators: Arc<Coordinators>,
-    /// Only for clients that cannot reach each peer at an address of its own.
-    pub gateway: Option<Arc<Gateway>>,
+    /// Only for clients that cannot reach each peer at an address of its own. They see a single broker at this one.
+    pub shared_address: Option<Arc<SharedAddress>>,
 }
 
 impl KafkaContext {
     /// Writes a change of a topic to the audit log, if it was made. Refusals are logged when their request ends.
-    pub fn audit(&self, method: &str, topic: &KafkaString, result: Result<(), &Problem>) {
+    pub fn audit<E>(&self, method: &str, topic: &KafkaString, result: Result<(), E>) {
         if result.is_ok() {
             let outcome = AuditOutcome::Changed;
             let request =

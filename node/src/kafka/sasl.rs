@@ -29,11 +29,6 @@ pub(super) fn handshake(
 }
 
 impl Mechanism {
-    /// The name of a mechanism, and the message with which a client sends this token.
-    pub fn with_token(token: &[u8]) -> (KafkaString, Vec<u8>) {
-        (KafkaString::from_static(PLAIN), [b"\0token\0", token].concat())
-    }
-
     /// The token in the client's message. `None` if the message is malformed.
     pub fn token(self, message: &[u8]) -> Option<&[u8]> {
         match self {
@@ -55,7 +50,6 @@ mod tests {
     fn both_mechanisms_carry_a_token() {
         assert_eq!(Mechanism::Plain.token(b"\0token\0secret"), Some(&b"secret"[..]));
         assert_eq!(Mechanism::Plain.token(b"secret"), None);
-        assert_eq!(Mechanism::Plain.token(&Mechanism::with_token(b"secret").1), Some(&b"secret"[..]));
         let message = b"n,,\x01auth=Bearer a.b.c\x01\x01";
         assert_eq!(Mechanism::OauthBearer.token(message), Some(&b"a.b.c"[..]));
         assert_eq!(Mechanism::OauthBearer.token(b"n,,\x01\x01"), None);

@@ -117,19 +117,19 @@ pub(super) async fn delete(
     let mut responses = Vec::new();
     for key in named.chain(either) {
         let result = match key.name(&context.broker) {
-            Ok(name) => context.broker.delete_topic(&name).await,
-            Err(problem) => Err(problem),
+            Ok(name) => context.broker.delete_topic(&name).await.map_err(Into::into),
+            Err(error) => Err(error),
         };
-        context.audit("DeleteTopics", &key.text, result.as_ref().map(|_| ()));
+        context.audit("DeleteTopics", &key.text, result.as_ref().map(drop));
         let response = match &result {
             Ok(deleted) => DeletableTopicResult::default()
                 .with_name(Some(deleted.topic.name.to_string().into()))
                 .with_topic_id(uuid(deleted.topic.id)),
-            Err(problem) => DeletableTopicResult::default()
+            Err(refusal) => DeletableTopicResult::default()
                 .with_name(Some(key.text).filter(|text| !text.is_empty()))
                 .with_topic_id(key.id)
-                .with_error_code(error::code(problem))
-                .with_error_message(error::message(problem)),
+                .with_error_code(refusal.code(error::code))
+                .with_error_message(refusal.message()),
         };
         responses.push(response);
     }

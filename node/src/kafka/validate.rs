@@ -12,7 +12,7 @@ use hcube_core::record::{Batch, BatchError, BatchProducer};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::ErrorCode;
 
-use super::error::exactly;
+use super::error::KafkaError;
 use super::topic_settings::{BATCH_BYTES_DEFAULT, is_exempt_from_compact_rules};
 use crate::service::blocking::{run_blocking, run_expanding};
 use crate::service::broker::BrokerClient;
@@ -26,11 +26,12 @@ const COMPRESSION_RATIO: usize = 16;
 ///
 /// # Errors
 /// `invalid-batch`, `batch-too-large`.
-pub(super) fn parse_batch(caller: &Caller, bytes: Bytes) -> Result<(BatchProducer, KafkaBatch), Problem> {
-    let sent = KafkaBatch::parse(bytes).map_err(BatchError::from)?;
+pub(super) fn parse_batch(caller: &Caller, bytes: Bytes) -> Result<(BatchProducer, KafkaBatch), KafkaError> {
+    let sent = KafkaBatch::parse(bytes).map_err(|error| Problem::from(BatchError::from(error)))?;
     let Ok(number) = u64::try_from(sent.producer_id) else { return Ok((BatchProducer::default(), sent)) };
-    let sequence = u64::try_from(sent.sequence)
-        .map_err(|_| exactly(ErrorCode::InvalidRecord, "a batch with a producer ID needs a sequence"))?;
+    let sequence = u64::try_from(sent.sequence).map_err(|_| {
+        KafkaError::exactly(ErrorCode::InvalidRecord, "a batch with a producer ID needs a sequence")
+    })?;
     let epoch = sent.producer_epoch.cast_unsigned().into();
     Ok((BatchProducer { id: caller.producer_id(number), epoch, sequence }, sent))
 }
@@ -45,12 +46,12 @@ pub(super) async fn validate(
     settings: &TypedSettings,
     producer: BatchProducer,
     mut sent: KafkaBatch,
-) -> Result<Batch, Problem> {
+) -> Result<Batch, KafkaError> {
     let bytes = sent.bytes_count();
     let too_large = || {
         let limit = settings.message_bytes_max.unwrap_or(BATCH_BYTES_DEFAULT);
         let detail = format!("the batch has {bytes} bytes, and topic {topic} has max.message.bytes={limit}");
-        Err(Problem::new(Code::BatchTooLarge, detail))
+        Err(Problem::new(Code::BatchTooLarge, detail).into())
     };
     // Without a limit of its own, a topic also takes larger batches of messages that are within the default.
     if bytes > settings.message_bytes_max.unwrap_or(BATCH_BYTES_MAX) {
@@ -67,7 +68,7 @@ pub(super) async fn validate(
     check_timestamps(topic, settings, &records)?;
     if settings.compacts && !records.have_keys && !is_exempt_from_compact_rules(&broker.handle.meta(), topic)
     {
-        return Err(exactly(
+        return Err(KafkaError::exactly(
             ErrorCode::InvalidRecord,
             format!("topic {topic} is compacted, so each message needs a key"),
         ));
@@ -75,14 +76,17 @@ pub(super) async fn validate(
     let level = broker.handle.meta().feature_level;
     if level < feature::LARGE_BATCHES && !records.have_simple_headers {
         let what = "a message with more than 64 headers, or with one whose name is not UTF-8,";
-        return Err(exactly(ErrorCode::InvalidRecord, needs_level(what, feature::LARGE_BATCHES).detail));
+        return Err(KafkaError::exactly(
+            ErrorCode::InvalidRecord,
+            needs_level(what, feature::LARGE_BATCHES).detail,
+        ));
     }
     // The peers of an older level refuse a large batch in any format.
-    if batch.is_large() { Ok(batch) } else { Ok(batch.for_level(level)?) }
+    if batch.is_large() { Ok(batch) } else { Ok(batch.for_level(level).map_err(Problem::from)?) }
 }
 
 /// Decodes all records. Most batches are small after decompression too. The others wait for each other.
-async fn decode(producer: BatchProducer, sent: KafkaBatch) -> Result<(Batch, CheckedRecords), Problem> {
+async fn decode(producer: BatchProducer, sent: KafkaBatch) -> Result<(Batch, CheckedRecords), KafkaError> {
     let bytes = sent.bytes_count() * if sent.is_compressed() { COMPRESSION_RATIO } else { 1 };
     let copy = sent.clone();
     let decoded =
@@ -94,12 +98,18 @@ async fn decode(producer: BatchProducer, sent: KafkaBatch) -> Result<(Batch, Che
         };
     decoded.map_err(|error| match error {
         // The checksum is right, so the producer must not send the batch again.
-        BatchError::Kafka(KafkaBatchError::Record(_)) => exactly(ErrorCode::InvalidRecord, error.to_string()),
-        error => error.into(),
+        BatchError::Kafka(KafkaBatchError::Record(_)) => {
+            KafkaError::exactly(ErrorCode::InvalidRecord, error.to_string())
+        }
+        error => Problem::from(error).into(),
     })
 }
 
-fn check_timestamps(topic: &Name, settings: &TypedSettings, records: &CheckedRecords) -> Result<(), Problem> {
+fn check_timestamps(
+    topic: &Name,
+    settings: &TypedSettings,
+    records: &CheckedRecords,
+) -> Result<(), KafkaError> {
     let Some(sent) = records.timestamps_ms() else { return Ok(()) };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let allowed = settings.timestamps_ms(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
@@ -116,5 +126,8 @@ fn check_timestamps(topic: &Name, settings: &TypedSettings, records: &CheckedRec
     } else {
         return Ok(());
     };
-    Err(exactly(ErrorCode::InvalidTimestamp, format!("{detail}; timestamps are milliseconds since 1970")))
+    Err(KafkaError::exactly(
+        ErrorCode::InvalidTimestamp,
+        format!("{detail}; timestamps are milliseconds since 1970"),
+    ))
 }

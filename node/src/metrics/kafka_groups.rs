@@ -20,6 +20,8 @@ pub(crate) struct KafkaGroupMetrics {
     lag_seconds: KafkaGroupGauge,
     members: KafkaGroupGauge,
     position: KafkaGroupGauge,
+    without_commit: KafkaGroupGauge,
+    memory: Gauge,
 }
 
 impl KafkaGroupMetrics {
@@ -30,22 +32,36 @@ impl KafkaGroupMetrics {
             lag_seconds: Family::default(),
             members: Family::default(),
             position: Family::default(),
+            without_commit: Family::default(),
+            memory: Gauge::default(),
         };
         registry.register("lag_messages", "Messages after the committed offsets of a group of Kafka clients, for the groups that this peer coordinates", metrics.lag.clone());
         registry.register_with_unit("lag", "Age of the oldest message after the committed offsets of a group of Kafka clients", Unit::Seconds, metrics.lag_seconds.clone());
         registry.register("members", "Consumers in a group of Kafka clients", metrics.members.clone());
         registry.register("position", "Sum of the committed offsets of a group of Kafka clients; it rises while the group makes progress", metrics.position.clone());
+        registry.register("messages_without_commit", "Messages in the partitions where a group of Kafka clients has no committed offset", metrics.without_commit.clone());
+        registry.register_with_unit("memory", "Estimated memory of the groups of Kafka clients that this peer coordinates", Unit::Bytes, metrics.memory.clone());
         metrics
+    }
+
+    pub fn set_memory(&self, bytes: usize) {
+        self.memory.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
     /// Replaces the values of all groups.
     pub fn update(&self, groups: Vec<KafkaGroupDescription>) {
-        let all = [&self.lag, &self.lag_seconds, &self.members, &self.position];
+        let all = [&self.lag, &self.lag_seconds, &self.members, &self.position, &self.without_commit];
         all.into_iter().for_each(KafkaGroupGauge::clear);
         for group in groups {
-            let position = group.partitions.iter().filter_map(|partition| partition.position).sum();
-            let labels = KafkaGroupLabels { topic: group.topic.into(), group: group.group.into() };
-            let values = [group.lag, group.lag_seconds, group.members.into(), position];
+            let position = group
+                .partitions
+                .iter()
+                .filter_map(|partition| partition.position)
+                .fold(0, u64::saturating_add);
+            // The library writes the values of labels as they are.
+            let name = group.group_id().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let labels = KafkaGroupLabels { topic: group.topic.into(), group: name };
+            let values = [group.lag, group.lag_seconds, group.members.into(), position, group.without_commit];
             for (gauge, value) in all.into_iter().zip(values) {
                 gauge.get_or_create(&labels).set(i64::try_from(value).unwrap_or(i64::MAX));
             }

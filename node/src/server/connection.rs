@@ -44,10 +44,9 @@ pub(super) async fn serve_connection(
             Protocol::Kafka => {
                 let connection = KafkaConnection {
                     service: Arc::clone(&app.service),
-                    coordinators: Arc::clone(&app.coordinators),
                     client,
                     lacks_tls,
-                    shared_address: shared_address(app, &stream.socket),
+                    shared_address: shared_address(app, &stream.socket).map(Arc::new),
                 };
                 connection.serve(stream, phases).await;
             }
@@ -66,13 +65,7 @@ fn shared_address(app: &AppState, socket: &ClientSocket) -> Option<SharedAddress
     let config = &app.service.config;
     let (host, port) = Arrival { server_name, local, is_forwarded }
         .shared_address(&config.shared_hosts, config.announced_address.as_ref())?;
-    match app.tls.as_ref()?.client_config() {
-        Ok(tls) => Some(SharedAddress { host, port, tls: Arc::new(tls) }),
-        Err(error) => {
-            tracing::warn!(%error, "a Kafka client cannot use the address {host} for all peers");
-            None
-        }
-    }
+    Some(SharedAddress { host, port })
 }
 
 /// Whether the member list has a loopback address for the clients of this peer.

@@ -9,8 +9,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hcube_api::access::Sha256Hex;
 use hcube_api::{Code, Problem};
+use hcube_coordinator::id::GroupId;
+use hcube_coordinator::topics::GroupClient;
 use hcube_core::access::{
-    Access, Denied, Identity, Quota, SCOPE_SEPARATOR, TargetTopic, Verb, check_namespace,
+    Access, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Quota, SCOPE_SEPARATOR, TOKEN_SCOPE,
+    TargetTopic, Verb, check_namespace,
 };
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Meta, Topic};
@@ -27,9 +30,6 @@ use crate::{Handle, Node};
 
 /// Requests that wait for new signing keys at most.
 const KEY_WAITS_MAX: usize = 64;
-/// The prefixes of names that static tokens and the identities of other issuers register.
-const TOKEN_SCOPE: &str = "TOKEN";
-const ISSUER_SCOPE: &str = "ISSUER.";
 
 /// Authenticates the clients of a peer with TLS.
 #[derive(Debug)]
@@ -373,53 +373,46 @@ impl Caller {
         if partition.is_some_and(|partition| partition.parse::<u16>().is_ok()) && !self.is_administrator() {
             return Err(reserved());
         }
-        let Sender::Client(client) = &self.sender else { return Ok(name.clone()) };
-        if !rules.may_have_rights(&self.home, &client.identity) {
-            let detail = format!("{} has no rights in this hypercube", client.identity);
-            return Err(Problem::new(Code::Forbidden, detail));
-        }
-        let Some(scope) = registration_scope(&self.home, &client.identity) else { return Ok(name.clone()) };
+        let Some(scope) = self.scope(rules)? else { return Ok(name.clone()) };
         format!("{scope}{SCOPE_SEPARATOR}{name}").parse().map_err(|_| {
             let detail = format!("{name} is too long: with its namespace, a name has at most 255 characters");
             Problem::new(Code::InvalidName, detail)
         })
     }
 
-    /// The name under which the pods of a namespace have registered a name. Autoscalers need it, and only an administrator can
-    /// create their tokens.
+    /// The scope of the sender's registrations and Kafka groups. `None` in the hypercube's own namespace.
     ///
     /// # Errors
-    /// `invalid-name`; `forbidden` for other clients than those with a static token.
-    pub fn watched_name(&self, namespace: &str, name: &Name) -> Result<Name, Problem> {
-        let is_namespace = namespace.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-        let may_watch = match &self.sender {
-            Sender::Client(client) => matches!(client.identity, Identity::Token { .. }),
-            _ => true,
-        };
-        if !may_watch || !is_namespace {
-            let detail = "only tokens of `hcube token create` may read the offsets of NAMESPACE/GROUP";
+    /// `forbidden` if the sender can have no right on any topic.
+    pub fn scope(&self, rules: &Access) -> Result<Option<String>, Problem> {
+        let Sender::Client(client) = &self.sender else { return Ok(None) };
+        if !rules.may_have_rights(&self.home, &client.identity) {
+            let detail = format!("{} has no rights in this hypercube", client.identity);
             return Err(Problem::new(Code::Forbidden, detail));
         }
-        if *namespace == *self.home {
-            // The names of the home namespace have no prefix, so they could imitate that of a token or an issuer.
-            let scope = name.as_str().split_once(SCOPE_SEPARATOR).map_or("", |(scope, _)| scope);
-            let is_private = [TOKEN_SCOPE, ISSUER_SCOPE].iter().any(|prefix| scope.starts_with(prefix));
-            if is_private && matches!(self.sender, Sender::Client(_)) {
-                return Err(Problem::new(
-                    Code::Forbidden,
-                    "the groups of other tokens and issuers are private",
-                ));
-            }
-            return Ok(name.clone());
-        }
-        let scoped = format!("{namespace}{SCOPE_SEPARATOR}{name}").parse();
-        scoped.map_err(|error| Problem::new(Code::InvalidName, format!("{error}")))
+        Ok(registration_scope(&self.home, &client.identity))
     }
 
-    /// The name that this sender gave a registration. `None` if the registration is private to other clients.
-    pub fn own_registration(&self, rules: &Access, registered: &Name) -> Option<Name> {
-        let example = self.registered_name(rules, &"x".parse().ok()?).ok()?;
-        registered.as_str().strip_prefix(example.as_str().strip_suffix('x')?)?.parse().ok()
+    /// The sender as a coordinator of Kafka's groups sees it.
+    pub fn group_client(&self, rules: &Access) -> GroupClient {
+        let identity =
+            if let Sender::Client(client) = &self.sender { Some(client.identity.clone()) } else { None };
+        GroupClient { identity, home: self.home.to_string(), access_version: rules.version }
+    }
+
+    /// The Kafka group `NAMESPACE/GROUP`, if the sender may read its offsets. Autoscalers need that, and only an administrator can
+    /// create their tokens. The groups of other tokens and issuers stay private.
+    pub fn watched_group(&self, text: &str) -> Option<GroupId> {
+        let (namespace, name) = text.split_once('/')?;
+        let group = if *namespace == *self.home {
+            GroupId::parse(name)
+        } else {
+            check_namespace(namespace).ok()?;
+            GroupId { scope: namespace.to_owned(), name: name.to_owned() }
+        };
+        let Sender::Client(client) = &self.sender else { return Some(group) };
+        let is_private = [TOKEN_SCOPE, ISSUER_SCOPE].iter().any(|prefix| group.scope.starts_with(prefix));
+        (matches!(client.identity, Identity::Token { .. }) && !is_private).then_some(group)
     }
 }
 
@@ -434,7 +427,7 @@ fn registration_scope(home: &str, identity: &Identity) -> Option<String> {
         Identity::Token { name } => Some(format!("{TOKEN_SCOPE}{}.{name}", name.as_str().len())),
         Identity::External { .. } => {
             let hash = Sha256Hex(Sha256::digest(identity.to_string()).into()).to_string();
-            Some(format!("{ISSUER_SCOPE}{}", &hash[..32]))
+            Some(format!("{ISSUER_SCOPE}{}", &hash[..ISSUER_HASH_DIGITS]))
         }
     }
 }

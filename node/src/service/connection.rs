@@ -2,11 +2,10 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use hcube_tls::tokio_rustls::rustls::ClientConfig;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -18,8 +17,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct SharedAddress {
     pub host: String,
     pub port: u16,
-    /// For connections to other peers.
-    pub tls: Arc<ClientConfig>,
 }
 
 /// Shared by the connection's task and its requests.

@@ -62,6 +62,7 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
         Error::NoLeader | Error::NotLeader(_) | Error::OutOfOrder { .. } => {
             Problem::new(Code::NoLeader, Error::NoLeader.to_string()).retry_after_ms(ELECTION_RETRY_MS)
         }
+        Error::OldLeader => not_ready(&error.to_string()),
         Error::Removed => left_cluster(),
         Error::OutcomeUnknown => unknown_outcome(kind),
         Error::ReplicaNotFound => as_is(Code::ReplicaNotHere),

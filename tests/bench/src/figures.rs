@@ -88,6 +88,7 @@ pub const METRICS: &[Metric] = &[
     less("w11-p99", "W11 Java, 1 topic, p99", "ms"),
     more("w11-many", "W11 Java, 100 topics", "msg/s"),
     less("w11-many-p99", "W11 Java, 100 topics, p99", "ms"),
+    more("w12", "W12 200 Java consumers commit", "commits/s"),
     less("others-cpu", "CPU time used by others", "%"),
 ];
 

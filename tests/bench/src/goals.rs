@@ -37,6 +37,7 @@ pub fn of(metric: &str) -> Vec<Goal> {
         "w7-missing" | "w7-twice" => vec![Absolute(0.0)],
         "w8-loaded" => three(1.0, 1.0, 0.25),
         "w8-idle" => vec![Absolute(15.0)],
+        "w12" => vec![Ratio(KAFKA, 1.0)],
         "w10-1" | "w10-8" | "w10-32" => vec![Ratio(SYNC, 1.0), Ratio(NATS, 1.0)],
         "w10-1x100" | "w10-8x100" | "w10-32x100" => vec![Ratio(SYNC, 2.0), Ratio(NATS, 2.0)],
         _ => Vec::new(),

@@ -26,7 +26,7 @@ struct FigureTable {
     figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 4] = [
+const TABLES: [FigureTable; 5] = [
     FigureTable {
         name: "comparison",
         columns: &[
@@ -85,6 +85,18 @@ const TABLES: [FigureTable; 4] = [
             ("32 consumers", "w10-32x100"),
             ("1 consumer in order, 10,000 messages a pull", "w10-ordered"),
             ("delivery from an idle queue, p50 in ms", "w10-p50"),
+        ],
+        figure: median,
+    },
+    FigureTable {
+        name: "Java",
+        columns: &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")],
+        rows: &[
+            ("W11 a producer and one topic, messages/s", "w11"),
+            ("W11 latency, p99 in ms", "w11-p99"),
+            ("W11 a producer and 100 topics, messages/s", "w11-many"),
+            ("W11 latency, p99 in ms", "w11-many-p99"),
+            ("W12 200 consumers commit after each message, commits/s", "w12"),
         ],
         figure: median,
     },

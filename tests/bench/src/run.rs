@@ -15,8 +15,8 @@ use crate::scale::{Workload, WorkloadScale};
 use crate::system::{Launcher, Mode, System};
 use crate::warm_up;
 use crate::workloads::{
-    batched, concurrent, failover, growth, java_producer, live, many_topics, memory, one_in_flight,
-    read_back, topic_with_publisher, work_queue,
+    batched, concurrent, failover, growth, java, live, many_topics, memory, one_in_flight, read_back,
+    topic_with_publisher, work_queue,
 };
 
 /// Number of servers in all workloads except W9.
@@ -29,7 +29,7 @@ pub struct RunPlan {
     pub workloads: Vec<Workload>,
     /// Parent directory for the data of the running servers.
     pub dir: PathBuf,
-    /// Directory with the jars of Kafka, for W11.
+    /// Directory with the jars of Kafka, for W11 and W12.
     pub kafka_jars: Option<PathBuf>,
 }
 
@@ -165,7 +165,8 @@ async fn measure<S: System>(
         Workload::W6 => live::run(system, scale).await,
         Workload::W7 => failover::run(system, scale).await,
         Workload::W10 => work_queue::run(system, scale).await,
-        Workload::W11 => java_producer::run(system, scale, plan.kafka_jars.as_deref()).await,
+        Workload::W11 => java::produce(system, scale, plan.kafka_jars.as_deref()).await,
+        Workload::W12 => java::commit(system, scale, plan.kafka_jars.as_deref()).await,
         Workload::W8 | Workload::W9 => bail!("{workload:?} is measured elsewhere"),
     }
 }

@@ -29,10 +29,12 @@ pub enum Workload {
     W10,
     /// Kafka's Java producer publishes as fast as it can
     W11,
+    /// 200 Java consumers commit after each message
+    W12,
 }
 
 impl Workload {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::W1,
         Self::W2,
         Self::W3,
@@ -44,6 +46,7 @@ impl Workload {
         Self::W9,
         Self::W10,
         Self::W11,
+        Self::W12,
     ];
 }
 

@@ -11,7 +11,7 @@ pub mod batched;
 pub mod concurrent;
 pub mod failover;
 pub mod growth;
-pub mod java_producer;
+pub mod java;
 pub mod live;
 pub mod many_topics;
 pub mod memory;

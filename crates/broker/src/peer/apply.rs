@@ -9,7 +9,7 @@ use super::calls::CallState;
 use super::{Peer, PendingCommit};
 use crate::command::SlotCommand;
 use crate::proposals::Proposals;
-use crate::request::{Answer, Error, TopicInfo};
+use crate::request::{Answer, Error, StoredBatch, TopicInfo};
 use crate::slot::{Applied, SlotStateMachine};
 use crate::start::StartError;
 
@@ -89,8 +89,13 @@ impl Peer {
         let applied = replica.slot.apply(entry.index, &command);
         replica.proposals.applied(entry.index);
         match (&command, &applied) {
-            (SlotCommand::Publish { partition, base_offset, .. }, _) => {
+            (SlotCommand::Publish { partition, base_offset, timestamp_ms, batch }, _) => {
                 replica.proposals.batch_applied(*partition, *base_offset);
+                self.batch_committed(*partition, || StoredBatch {
+                    base_offset: *base_offset,
+                    timestamp_ms: *timestamp_ms,
+                    batch: batch.clone(),
+                });
                 self.wake_polls(*partition);
                 self.wake_groups(shard, *partition);
             }
@@ -191,6 +196,7 @@ impl Peer {
         }
         if changed {
             self.drop_group_queues(shard, None);
+            self.update_coordinated();
         }
         if !role.leads {
             let confirming: Vec<_> = self.calls.find_all(|call| call.state == CallState::ReadIndex);
@@ -211,6 +217,7 @@ impl Peer {
         }
         self.close_deleted(shard);
         self.start_group_timers(shard);
+        self.update_coordinated();
         self.retry_parked(Some(shard));
     }
 }

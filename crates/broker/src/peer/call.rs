@@ -5,6 +5,7 @@ use hcube_core::ids::Vertex;
 use super::Peer;
 use super::calls::{Call, CallId, CallState, Origin};
 use crate::Action;
+use crate::coordinator::CoordinatorInput;
 use crate::frame::{ForwardedResponse, Frame};
 use crate::request::{Answer, Error, Reply};
 
@@ -69,6 +70,9 @@ impl Peer {
             Origin::Snapshot(shard) => self.records_fetched(shard, &call.request, result),
             // `membership` repeats the report until the metadata shows the change.
             Origin::Report(_) => {}
+            Origin::Coordinator(epoch) => {
+                self.actions.push(Action::Coordinator(CoordinatorInput::Reply { epoch, result }));
+            }
         }
     }
 
@@ -123,7 +127,12 @@ impl Peer {
                 self.resume_poll(id);
                 continue;
             }
-            let may_be_executed = call.may_be_executed || call.state == CallState::Commit;
+            if !call.request.is_long_poll() && call.deadline_ms > self.now.mono_ms {
+                self.end_attempt(id);
+                continue;
+            }
+            let may_be_executed =
+                call.may_be_executed || matches!(call.state, CallState::Commit | CallState::Coordinator(_));
             let error = if may_be_executed { Error::OutcomeUnknown } else { Error::NoLeader };
             self.finish(id, Err(error));
         }

@@ -6,6 +6,7 @@ use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::rng::Rng;
 
 use crate::command::PartitionId;
+use crate::coordinator::CoordinatorEpoch;
 use crate::frame::PublishOrder;
 use crate::request::Request;
 use crate::{PublishConnection, RequestId};
@@ -24,6 +25,8 @@ pub(super) enum Origin {
     Snapshot(ShardId),
     /// This peer, which reports a change of the shard to the leader of the metadata shard.
     Report(ShardId),
+    /// The coordinator of this peer.
+    Coordinator(CoordinatorEpoch),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,8 @@ pub(super) enum CallState {
     Record,
     /// Waits for records of a consumer group, or until its changes can be proposed.
     Group,
+    /// Waits for the coordinator of this partition.
+    Coordinator(u16),
     /// Forwarded to this peer.
     Forwarded(NodeId),
     /// Waits for the response to an identical poll, see [`super::coalesce`].
@@ -70,7 +75,7 @@ pub(super) struct Call {
     pub origin: Origin,
     pub request: Request,
     pub deadline_ms: u64,
-    /// When a long poll ends with an empty response. Otherwise the deadline.
+    /// When a long poll ends with an empty response, or an attempt ends. Otherwise the deadline.
     pub wake_ms: u64,
     /// The vertices that the request has visited, including this one.
     pub path: Vec<Vertex>,

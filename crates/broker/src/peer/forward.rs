@@ -47,6 +47,7 @@ impl Peer {
         if self.meta.placement_of(shard).is_none() {
             return Err(Error::UnknownTopic.into());
         }
+        self.check_coordinator_call(shard, call)?;
         let route = call.request.properties().route;
         match route {
             Route::Node(node) => {
@@ -110,6 +111,9 @@ impl Peer {
         let Some(call) = self.calls.get(id) else { return };
         let coalescing = self.coalescing_route(call, target);
         let via = coalescing.map(|(_, via)| via).or_else(|| self.next_hop(call, target));
+        if via.is_some_and(|via| self.is_too_new_for(&call.request, via)) {
+            return self.finish(id, Err(Error::OldLeader));
+        }
         if coalescing.is_some_and(|(key, _)| self.join_poll(id, key)) {
             return;
         }
@@ -166,6 +170,7 @@ impl Peer {
         call.may_be_executed |= properties.mutates;
         call.tries += 1;
         self.calls.set_state(id, CallState::Forwarded(via));
+        self.limit_attempt(id);
         self.actions.push(Action::Send { to: via, frame: Frame::Request(forwarded) });
     }
 

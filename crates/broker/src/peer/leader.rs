@@ -45,6 +45,8 @@ pub(super) enum LeaderStep {
     Pull,
     /// Add the request to the queue of its consumer group.
     Consume(GroupKey),
+    /// Pass the request to the coordinator.
+    Coordinate,
 }
 
 impl Peer {
@@ -123,6 +125,11 @@ impl Peer {
             }
             Request::Pull(_) => Ok(LeaderStep::Pull),
             Request::Consume(request) => self.consume_step(shard, request),
+            Request::Coordinate { topic, partition, is_read, .. } => {
+                self.check_exists(topic, *partition)?;
+                let confirms = *is_read && !failpoints::is_enabled(Failpoint::OffsetsUnconfirmed);
+                Ok(if confirms { LeaderStep::Confirm } else { LeaderStep::Coordinate })
+            }
             Request::DeleteRecords { topic, partition, before } => {
                 if let Some(open) = self.opening(shard, topic, *partition)? {
                     return Ok(LeaderStep::First(open));
@@ -208,6 +215,7 @@ impl Peer {
             LeaderStep::Confirm => return self.confirm(id, shard),
             LeaderStep::Pull => return self.pull(id, shard),
             LeaderStep::Consume(key) => return self.consume(id, key),
+            LeaderStep::Coordinate => return self.coordinate(id),
             LeaderStep::First(command) => match self.propose_command(shard, &command, None) {
                 Ok(_) => return self.serve(id, shard),
                 Err(error) => (Err(error), None),
@@ -282,6 +290,7 @@ impl Peer {
         match &call.request {
             Request::Pull(_) => self.pull(id, shard),
             Request::Publish { .. } => self.retry_now(id),
+            Request::Coordinate { .. } => self.coordinate(id),
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
                 Err(blocked) => self.blocked(id, blocked),

@@ -15,6 +15,7 @@ use super::calls::Calls;
 use super::clock::Clocks;
 use super::coalesce::Coalescer;
 use super::compaction::CompactionQueue;
+use super::coordinator::CoordinatedPartitions;
 use super::membership::MembershipState;
 use super::pipeline::Pipelines;
 use super::replica::{Leadership, SlotReplica};
@@ -92,6 +93,7 @@ impl Peer {
             pending_reads: BTreeMap::new(),
             polls: BTreeMap::new(),
             group_queues: BTreeMap::new(),
+            coordinated: CoordinatedPartitions::default(),
             coalescer: Coalescer::default(),
             leader_hints: BTreeMap::new(),
             links: BTreeMap::new(),

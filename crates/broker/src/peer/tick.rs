@@ -27,6 +27,7 @@ impl Peer {
         self.staging_budget_bytes = STAGING_BYTES_PER_TICK;
         self.expire_calls();
         self.expire_recent_responses();
+        self.tick_coordinator();
         self.retry_parked(None);
         if self.ticks == CAMPAIGN_TICKS {
             self.campaign_preferred();

@@ -100,6 +100,9 @@ pub enum Error {
     /// The settings of the topic have changed since they were read.
     #[error("{}", CommandError::Conflict)]
     Conflict,
+    /// The request was not forwarded, because the leader could not decode it.
+    #[error("the peer that serves this request has an older version; retry when the update is complete")]
+    OldLeader,
 }
 
 impl Error {
@@ -116,6 +119,7 @@ impl Error {
                 | Self::Removed
                 | Self::TooManyProducers
                 | Self::GroupFull
+                | Self::OldLeader
         )
     }
 }

@@ -23,7 +23,8 @@ impl Client {
         }
     }
 
-    /// Returns how far a consumer group of Kafka clients is behind in a topic.
+    /// Returns how far a consumer group of Kafka clients is behind in a topic. Here and below, `group` is that of a
+    /// description, or the [alias](hcube_core::topic::alias_of) of a `group.id`.
     ///
     /// # Errors
     /// `unknown-topic`, `unknown-group`; see [`Error`].

@@ -224,6 +224,17 @@ impl Access {
         is_member || self.grants.values().flat_map(|grant| &grant.to).any(|grantee| grantee.includes(who))
     }
 
+    /// Whether there may be a topic to which the identity can subscribe.
+    #[must_use]
+    pub fn may_subscribe(&self, home: &str, who: &Identity) -> bool {
+        if let Identity::Token { name } = who {
+            return self.tokens.get(name).is_some_and(|token| token.verbs.contains(&Verb::Subscribe));
+        }
+        let grants = self.grants.values().filter(|grant| grant.verbs.contains(&Verb::Subscribe));
+        who.namespace().is_some_and(|namespace| namespace == home || self.namespaces.contains(namespace))
+            || grants.flat_map(|grant| &grant.to).any(|grantee| grantee.includes(who))
+    }
+
     /// Finds a grant that a namespace gives. The caller checks that the namespace may give it.
     fn find_grant(&self, question: &Question<'_>, namespace: &str) -> Option<&GrantName> {
         let first = GrantName { namespace: namespace.to_owned(), name: String::new() };

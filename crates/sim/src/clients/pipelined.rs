@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use hcube_broker::first_batches::FirstBatches;
+use hcube_broker::open_batches::{OpenBatch, OpenBatches};
 use hcube_broker::request::TopicRef;
 use hcube_broker::{Answer, ConnectionId, Error, PartitionId, PublishConnection, Request, RequestId};
 use hcube_core::feature;
@@ -39,14 +39,17 @@ struct Connection {
     id: ConnectionId,
     at: usize,
     boot_id: u64,
-    first_batches: FirstBatches<()>,
+    open_batches: OpenBatches<()>,
     in_flight: VecDeque<Attempt>,
+    /// The message of the last attempt that has ended, if it has failed.
+    last_failed: Option<usize>,
 }
 
 struct Attempt {
     id: RequestId,
     /// The index of the message.
     message: usize,
+    batch: OpenBatch,
     feature_level: u32,
     timeout_us: u64,
     result: Option<Result<Answer, Error>>,
@@ -138,8 +141,9 @@ impl PipelinedPublisher {
             id: ConnectionId(self.connections),
             at,
             boot_id: sim.machines[at].boot_id,
-            first_batches: FirstBatches::default(),
+            open_batches: OpenBatches::default(),
             in_flight: VecDeque::new(),
+            last_failed: None,
         });
     }
 
@@ -178,8 +182,8 @@ impl PipelinedPublisher {
         let Some(connection) = &mut self.connection else { return };
         let message = &mut self.messages[self.next];
         message.connection = Some(connection.id);
-        let may_begin_anywhere = self.producer.is_some()
-            && connection.first_batches.arrived(&(), message.batch.producer(), sim.time_us / 1000);
+        let batch = connection.open_batches.arrived(&(), message.batch.producer(), 1, sim.time_us / 1000);
+        let may_begin_anywhere = self.producer.is_some() && batch.may_begin;
         let request = Request::Publish {
             topic: self.topic.clone(),
             partition: self.partition,
@@ -192,6 +196,7 @@ impl PipelinedPublisher {
         connection.in_flight.push_back(Attempt {
             id,
             message: self.next,
+            batch,
             feature_level,
             timeout_us,
             result: None,
@@ -210,9 +215,12 @@ impl PipelinedPublisher {
             attempt.result = Some(result);
         }
         while let Some(attempt) = connection.in_flight.pop_front_if(|attempt| attempt.result.is_some()) {
+            let has_failed = attempt.result.as_ref().is_some_and(Result::is_err);
+            let last_failed =
+                std::mem::replace(&mut connection.last_failed, has_failed.then_some(attempt.message));
             match &attempt.result {
                 Some(Ok(Answer::Published { base_offset, .. })) => {
-                    connection.first_batches.ended(&(), self.messages[attempt.message].batch.producer());
+                    connection.open_batches.ended(&(), attempt.batch);
                     self.stored(sim, attempt.message, *base_offset);
                 }
                 Some(Err(error @ (Error::SequenceGap { .. } | Error::SequenceTooOld))) => {
@@ -220,6 +228,12 @@ impl PipelinedPublisher {
                         "producers do not end",
                         attempt.message > self.open,
                         "the oldest open batch got {error:?}"
+                    );
+                    check!(
+                        "producers keep their epoch",
+                        last_failed != Some(attempt.message - 1)
+                            || connection.open_batches.awaits_previous(&(), attempt.batch),
+                        "the batch behind a temporary failure got {error:?}"
                     );
                     self.failed(&attempt);
                 }

@@ -7,6 +7,7 @@ use hcube_log::Op;
 use super::disk::Job;
 use super::{ScheduledEvent, Simulation};
 use crate::injected_bug::InjectedBug;
+use crate::invariants::check;
 use crate::streams::once_in;
 
 impl Simulation {
@@ -49,6 +50,14 @@ impl Simulation {
             Action::Reply { id, reply } => {
                 self.replies.insert(id, reply);
             }
+            Action::Coordinator(input) => {
+                let Some(process) = self.machines[at].process_mut() else { return };
+                process.coordinator_inputs.push(input);
+                if process.coordinator_inputs.len() == 1 {
+                    let delay = self.streams.groups.below(5_000);
+                    self.schedule(at, delay, ScheduledEvent::Coordinate);
+                }
+            }
             Action::RemoveFiles(files) => {
                 let Some(process) = self.machines[at].process() else { return };
                 // After a failure, the files are orphans and are deleted at the next start.
@@ -60,6 +69,19 @@ impl Simulation {
             Action::Receive { file, partition, batches, is_last } => {
                 self.schedule_job(at, Job::Receive(file, partition, batches, is_last));
             }
+        }
+    }
+
+    pub(super) fn run_coordinator(&mut self, at: usize) {
+        let mono_ms = self.now(at).mono_ms;
+        let Some(process) = self.machines[at].process_mut() else { return };
+        let inputs = std::mem::take(&mut process.coordinator_inputs);
+        let outputs = process.coordinator.handle(mono_ms, process.peer.meta(), inputs);
+        let warnings = process.coordinator.take_warnings();
+        check!("coordinators read their log", warnings.is_empty(), "{warnings:?}");
+        if !outputs.is_empty() {
+            let delay = self.streams.groups.below(5_000);
+            self.schedule(at, delay, ScheduledEvent::Coordinated(outputs));
         }
     }
 

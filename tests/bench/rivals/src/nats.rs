@@ -83,7 +83,7 @@ impl Launcher for Nats {
     }
 
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
-        (workload == Workload::W11).then_some("that client needs Kafka's protocol")
+        matches!(workload, Workload::W11 | Workload::W12).then_some("that client needs Kafka's protocol")
     }
 
     async fn launch(&self, dir: &Path, peers: u16) -> Result<Running> {

@@ -34,7 +34,7 @@ impl HcubeClients for ClientCrate {
     }
 
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
-        (workload == Workload::W11).then_some("that client needs Kafka's protocol")
+        matches!(workload, Workload::W11 | Workload::W12).then_some("that client needs Kafka's protocol")
     }
 
     async fn publisher(

@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, ParameterLocation, of};
+use super::super::endpoint::{Endpoint, Operation, Parameter, ParameterLocation, of};
 use super::{
     BODY, ROUTING, in_path, in_topic, json_body, json_response, no_content, parameter, problems, row,
 };
@@ -15,7 +15,8 @@ use crate::paths;
 const NAMED: [Code; 3] = [Code::InvalidName, Code::UnknownTopic, Code::UnknownGroup];
 
 pub(super) fn rows() -> Vec<Endpoint> {
-    let group = || vec![in_topic(), in_path("group", "Name of the consumer group.")];
+    let doc = "The `group.id` of the consumer group, which is any text, or its alias.";
+    let group = || vec![in_topic(), Parameter { schema: of::<String>(), ..in_path("group", doc) }];
     let described = |doc| vec![json_response(200, doc, of::<KafkaGroupDescription>())];
     let of_topic = parameter(
         ParameterLocation::Query,

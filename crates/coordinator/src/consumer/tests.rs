@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
+use crate::classic::FIRST_DELAY;
 
 const TOPIC: TopicId = TopicId(1);
 /// The epoch of a consumer that stops.
@@ -23,20 +24,25 @@ struct Client {
 }
 
 struct Group {
-    consumers: Consumers,
+    consumers: ConsumerGroup,
     clients: Vec<Client>,
-    now: Instant,
+    now: Duration,
     partitions: u16,
 }
 
 impl Group {
     fn new(clients: usize, partitions: u16) -> Self {
         let clients = vec![Client::default(); clients];
-        Self { consumers: Consumers::default(), clients, now: Instant::now(), partitions }
+        Self {
+            consumers: ConsumerGroup::restore(0, BTreeMap::new()),
+            clients,
+            now: Duration::ZERO,
+            partitions,
+        }
     }
 
     /// Sends a heartbeat. After a lost response, some clients repeat everything, and others go on.
-    fn beat(&mut self, number: usize, is_received: bool) -> Result<(), ErrorCode> {
+    fn beat(&mut self, number: usize, is_received: bool) -> Result<(), GroupError> {
         let client = &mut self.clients[number];
         let is_full = client.epoch == JOINING
             || client.reported.as_ref() != Some(&client.owned)
@@ -46,17 +52,16 @@ impl Group {
         }
         let heartbeat = Heartbeat {
             epoch: client.epoch,
-            info: ConsumerInfo::default(),
             names: is_full.then(|| vec!["t".to_owned()]),
-            pattern: None,
-            assignor: None,
             owned: is_full.then(|| client.owned.clone()),
             rebalance: Some(Duration::from_secs(60)),
+            ..Heartbeat::default()
         };
         let partitions = self.partitions;
+        self.consumers.tick(self.now);
         let result = self
             .consumers
-            .heartbeat(self.now, &number.to_string(), heartbeat, |_| [(TOPIC, partitions)].into());
+            .heartbeat(self.now, (&number.to_string(), None), heartbeat, &|_| [(TOPIC, partitions)].into());
         client.is_running = true;
         client.has_lost_response = !is_received;
         match result {
@@ -77,12 +82,14 @@ impl Group {
     }
 
     fn change_coordinator(&mut self) {
-        let stored = |id: &String| {
-            let json = serde_json::to_vec(&self.consumers.stored_member(id)).unwrap();
-            (id.clone(), serde_json::from_slice(&json).unwrap())
+        let restored = |(id, member): (&String, &ConsumerMember)| {
+            let json = serde_json::to_vec(&member.stored()).unwrap();
+            (id.clone(), ConsumerMember::restore(self.now, serde_json::from_slice(&json).unwrap()))
         };
-        let members = self.consumers.members.keys().map(stored).collect();
-        self.consumers = Consumers::restore(self.now, self.consumers.epoch, members);
+        self.consumers = ConsumerGroup::restore(
+            self.consumers.epoch,
+            self.consumers.members.iter().map(restored).collect(),
+        );
     }
 
     fn check(&self) {
@@ -109,13 +116,13 @@ impl Group {
 fn consumers_that_start_together_move_no_partitions() {
     let mut group = Group::new(3, 6);
     (0..3).for_each(|number| group.beat(number, true).unwrap());
-    assert_eq!(group.consumers.phase(), ConsumersPhase::Assigning);
+    assert_eq!(group.consumers.state(), "Assigning");
     group.now += FIRST_DELAY;
     for number in 0..3 {
         group.beat(number, true).unwrap();
         assert_eq!(group.clients[number].owned.len(), 2);
     }
-    assert_eq!((group.consumers.phase(), group.consumers.epoch), (ConsumersPhase::Stable, 2));
+    assert_eq!((group.consumers.state(), group.consumers.epoch), ("Stable", 2));
 }
 
 #[test]
@@ -128,11 +135,11 @@ fn a_commit_needs_the_epoch_in_which_the_consumer_got_the_partition() {
     group.settle();
     let [kept, moved] = [0, 1].map(|client: usize| *group.clients[client].owned.first().unwrap());
     let mut check =
-        |id, epoch, partition| group.consumers.check(group.now, id, epoch, [partition].into_iter());
+        |id, epoch, partition| group.consumers.check(group.now, id, Some(epoch), [partition].into_iter());
     assert_eq!(check("0", old, kept), Ok(()));
-    assert_eq!(check("0", old, moved), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(check("1", old, moved), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(check("2", old, moved), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(check("0", old, moved), Err(GroupError::StaleEpoch));
+    assert_eq!(check("1", old, moved), Err(GroupError::StaleEpoch));
+    assert_eq!(check("2", old, moved), Err(GroupError::UnknownMember));
 }
 
 #[test]
@@ -146,32 +153,36 @@ fn consumers_keep_their_partitions_under_another_coordinator() {
         group.beat(number, true).unwrap();
         assert_eq!(group.clients[number].owned, before.owned);
     }
-    assert_eq!(group.consumers.phase(), ConsumersPhase::Stable);
+    assert_eq!(group.consumers.state(), "Stable");
 }
 
 #[test]
 fn an_instance_that_restarts_keeps_its_partitions() {
-    let mut group = Consumers::default();
-    let mut now = Instant::now();
+    let mut group = ConsumerGroup::default();
+    let mut now = Duration::ZERO;
     let heartbeat = |epoch| Heartbeat {
         epoch,
         info: ConsumerInfo { instance: Some("one".to_owned()), ..ConsumerInfo::default() },
         names: Some(vec!["t".to_owned()]),
-        pattern: None,
-        assignor: None,
         owned: Some(PartitionSet::new()),
-        rebalance: None,
+        ..Heartbeat::default()
     };
-    let search = |_: &TopicSubscription| [(TOPIC, 1)].into();
-    let joined = group.heartbeat(now, "a", heartbeat(JOINING), search).unwrap();
+    let search = &|_: &TopicSubscription| [(TOPIC, 1)].into();
+    let joined = group.heartbeat(now, ("a", None), heartbeat(JOINING), search).unwrap();
     now += FIRST_DELAY;
-    let assigned = group.heartbeat(now, "a", heartbeat(joined.epoch), search).unwrap();
+    let assigned = group.heartbeat(now, ("a", None), heartbeat(joined.epoch), search).unwrap();
     assert_eq!(assigned.assignment, Some([(TOPIC, 0)].into()));
-    assert_eq!(group.heartbeat(now, "b", heartbeat(JOINING), search), Err(ErrorCode::UnreleasedInstanceId));
-    group.leave(now, "a", RESTARTING).unwrap();
-    let back = group.heartbeat(now, "b", heartbeat(JOINING), search).unwrap();
+    assert_eq!(
+        group.heartbeat(now, ("b", Some("a".into())), heartbeat(JOINING), search),
+        Err(GroupError::UnreleasedInstance)
+    );
+    group.heartbeat(now, ("a", None), heartbeat(RESTARTING), search).unwrap();
+    let back = group.heartbeat(now, ("b", Some("a".into())), heartbeat(JOINING), search).unwrap();
     assert_eq!((back.epoch, back.assignment), (assigned.epoch, assigned.assignment));
-    assert_eq!(group.heartbeat(now, "a", heartbeat(assigned.epoch), search), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(
+        group.heartbeat(now, ("a", None), heartbeat(assigned.epoch), search),
+        Err(GroupError::UnknownMember)
+    );
 }
 
 #[derive(Debug, Clone)]
@@ -213,7 +224,8 @@ proptest! {
                 }
                 Event::Crash(number) => group.clients[number] = Client::default(),
                 Event::Leave(number) => {
-                    let _ = group.consumers.leave(group.now, &number.to_string(), LEAVING);
+                    let leave = Heartbeat { epoch: LEAVING, ..Heartbeat::default() };
+                    let _ = group.consumers.heartbeat(group.now, (&number.to_string(), None), leave, &|_| [].into());
                     group.clients[number] = Client::default();
                 }
                 Event::Wait(seconds) => {
@@ -242,7 +254,7 @@ proptest! {
         if !running.is_empty() {
             prop_assert_eq!(loads.iter().sum::<usize>(), usize::from(group.partitions));
             prop_assert!(loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1, "{loads:?}");
-            prop_assert_eq!(group.consumers.phase(), ConsumersPhase::Stable);
+            prop_assert_eq!(group.consumers.state(), "Stable");
         }
     }
 }

@@ -1,15 +1,27 @@
-//! Distributes partitions over the consumers of a group. Pure.
+//! Distributes partitions over the consumers of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::TopicId;
+use serde::{Deserialize, Serialize};
 
 /// Partitions of any topics.
-pub(super) type PartitionSet = BTreeSet<(TopicId, u16)>;
+pub type PartitionSet = BTreeSet<(TopicId, u16)>;
+
+/// The partitions as Kafka's messages list them.
+#[must_use]
+pub fn by_topic(partitions: &PartitionSet) -> BTreeMap<TopicId, Vec<i32>> {
+    let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        topics.entry(*topic).or_default().push((*partition).into());
+    }
+    topics
+}
 
 /// A way to distribute partitions. The names are those of Kafka.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum Assignor {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Assignor {
     /// All consumers get equally many, and keep what they have where possible.
     #[default]
     Uniform,
@@ -30,7 +42,7 @@ impl Assignor {
     }
 
     /// The new partitions of each consumer. `counts` has the number of partitions of each topic.
-    pub fn assign(
+    pub(crate) fn assign(
         self,
         consumers: &BTreeMap<&str, Subscriber<'_>>,
         counts: &BTreeMap<TopicId, u16>,
@@ -45,7 +57,7 @@ impl Assignor {
 
 /// A consumer before an assignment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Subscriber<'c> {
+pub(crate) struct Subscriber<'c> {
     /// The topics that it reads, with their partitions.
     pub topics: &'c BTreeMap<TopicId, u16>,
     pub partitions: &'c PartitionSet,

@@ -1,44 +1,88 @@
-//! What the log of the coordinators has of a consumer group: its generation, members and committed offsets. Pure.
+//! What the log has of a group: its generation, members and committed offsets.
+//!
+//! An entry is a message. Its key is the [`GroupId`] as text, and its value is a [`GroupEntry`] in JSON. Version 2 has negative offsets,
+//! any text as a name, and groups with members of both protocols. These need [`KAFKA_COORDINATOR`]. Older peers ignore its other new
+//! fields.
+//!
+//! [`KAFKA_COORDINATOR`]: hcube_core::feature::KAFKA_COORDINATOR
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
+use hcube_core::record::Record;
 use serde::{Deserialize, Serialize};
 
-use super::consumers::StoredConsumer;
-use super::membership::{StoredClassicMember, StoredGeneration};
+use crate::classic::{ClassicMember, StoredGeneration};
+use crate::consumer::StoredConsumer;
+use crate::id::GroupId;
 
 /// After this time without members and commits, the offsets of a group are deleted. The default of Kafka.
-pub(super) const UNUSED_MS: u64 = 7 * 86_400_000;
+pub const UNUSED_MS: u64 = 7 * 86_400_000;
 
-/// Offsets in one entry. With their texts, they fit into a message.
+/// The newest version of entries.
+const VERSION: u32 = 2;
+/// Offsets in one entry. With their texts, they fit into a batch.
 const ENTRY_COMMITS_MAX: usize = 100;
-
-/// Committed offsets by topic and partition.
-pub(super) type CommittedOffsets = BTreeMap<(TopicId, u16), Commit>;
+/// Memory of a group, a member, a partition of a member and an offset, without their texts.
+const GROUP_BYTES: usize = 1_500;
+const MEMBER_BYTES: usize = 1_500;
+const PARTITION_BYTES: usize = 200;
+const COMMIT_BYTES: usize = 160;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Commit {
-    pub offset: u64,
+#[serde(deny_unknown_fields)]
+pub struct Commit {
+    /// Some clients commit a negative one to give up their position.
+    pub offset: i64,
     /// A text of the consumer.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[serde(default)]
     pub metadata: String,
     /// The version of the topic. Together with it, the metadata says whether the topic was deleted.
     #[serde(default)]
     pub topic_version: u64,
+    /// A random number of the process that has received the commit, and a number that rises there. A repeated request that arrives late
+    /// therefore replaces no later commit.
+    #[serde(default)]
+    pub order: (u32, u64),
 }
 
 /// What the next coordinator needs to know of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum StoredMember {
-    Classic(StoredClassicMember),
+#[allow(clippy::large_enum_variant, reason = "a group has one kind, and few members")]
+pub(crate) enum StoredMember {
+    Classic(ClassicMember),
     Consumer(StoredConsumer),
 }
 
-/// A change of a group, as JSON in the value of a message. Its key is the name of the group. The fields are applied in this order.
+/// The memory of a member with this many bytes of texts. The log and the group each have a copy.
+pub(crate) fn member_bytes(texts: usize) -> usize {
+    MEMBER_BYTES + 2 * texts
+}
+
+impl StoredMember {
+    pub fn bytes(&self, id: &str) -> usize {
+        let member = match self {
+            Self::Classic(member) => return member_bytes(id.len() + member.bytes()),
+            Self::Consumer(member) => member,
+        };
+        let StoredConsumer { info, subscription, partitions, classic, .. } = member;
+        let texts = [&subscription.pattern, &info.instance, &info.rack].into_iter().flatten();
+        let texts: usize = texts.chain(&subscription.names).map(|text| 24 + text.len()).sum();
+        let partitions: usize = partitions.iter().map(|(_, partitions)| partitions.len()).sum();
+        let classic = classic.as_ref().map_or(0, ClassicMember::bytes);
+        member_bytes(id.len() + info.client.len() + texts + classic) + PARTITION_BYTES * partitions
+    }
+}
+
+/// A change of a group. The fields are applied in this order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct GroupEntry {
+#[serde(deny_unknown_fields)]
+pub(crate) struct GroupEntry {
+    /// Only set in the log, and missing in the first version.
+    #[serde(default)]
+    pub version: u32,
     /// Whether the group was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
@@ -64,19 +108,35 @@ pub(super) struct GroupEntry {
 }
 
 impl GroupEntry {
-    /// Entries with the same effect, of which each fits into a message.
-    pub fn split(&self) -> Vec<Self> {
-        let Self {
-            deleted,
-            deleted_topics,
-            deleted_commits,
-            members,
-            generation,
-            classic,
-            commits,
-            unused_since_ms,
-        } = self.clone();
-        let mut parts = vec![Self { deleted, deleted_topics, deleted_commits, ..Self::default() }];
+    /// Messages with the same effect, of which each fits into a batch.
+    pub fn into_records(self, id: &GroupId) -> impl Iterator<Item = Record> + use<> {
+        let key = bytes::Bytes::from(id.to_string());
+        self.split().into_iter().map(move |part| {
+            let value =
+                serde_json::to_vec(&Self { version: VERSION, ..part }).expect("entries can be encoded");
+            Record { key: Some(key.clone()), value: value.into(), ..Record::default() }
+        })
+    }
+
+    /// # Errors
+    /// If a later version has written the message.
+    pub fn from_record(record: &Record) -> Result<(GroupId, Self), String> {
+        let key = std::str::from_utf8(record.key.as_deref().unwrap_or_default())
+            .map_err(|error| error.to_string())?;
+        let entry: Self = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
+        if entry.version > VERSION {
+            return Err(format!("it has version {}", entry.version));
+        }
+        Ok((GroupId::parse(key), entry))
+    }
+
+    fn split(self) -> Vec<Self> {
+        let Self { deleted, deleted_topics, members, generation, classic, commits, unused_since_ms, .. } =
+            self;
+        let mut parts = vec![Self { deleted, deleted_topics, ..Self::default() }];
+        for partitions in Vec::from_iter(self.deleted_commits).chunks(ENTRY_COMMITS_MAX) {
+            parts.push(Self { deleted_commits: partitions.iter().copied().collect(), ..Self::default() });
+        }
         parts.extend(members.into_iter().map(|member| Self { members: [member].into(), ..Self::default() }));
         parts.push(Self { generation, classic, ..Self::default() });
         let commits = commits.chunks(ENTRY_COMMITS_MAX);
@@ -89,13 +149,15 @@ impl GroupEntry {
 
 /// The state that the entries of a group lead to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct StoredGroup {
+pub(crate) struct StoredGroup {
     pub generation: i32,
     pub classic: Option<StoredGeneration>,
     pub members: BTreeMap<String, StoredMember>,
-    pub commits: CommittedOffsets,
+    pub commits: BTreeMap<(TopicId, u16), Commit>,
     /// `None` while the group is in use, as far as the log says. The next generation or commit ends this time.
     unused_since_ms: Option<u64>,
+    /// Memory of the members and offsets.
+    bytes: usize,
 }
 
 impl StoredGroup {
@@ -103,16 +165,17 @@ impl StoredGroup {
         if entry.deleted {
             *self = Self::default();
         }
-        if !entry.deleted_topics.is_empty() || !entry.deleted_commits.is_empty() {
-            self.commits.retain(|partition, _| {
-                !entry.deleted_topics.contains(&partition.0) && !entry.deleted_commits.contains(partition)
-            });
+        let of_topics =
+            entry.deleted_topics.iter().flat_map(|topic| self.of_topic(*topic).map(|(key, _)| *key));
+        for partition in of_topics.chain(entry.deleted_commits).collect::<Vec<_>>() {
+            self.bytes -= self.commits.remove(&partition).map_or(0, |old| COMMIT_BYTES + old.metadata.len());
         }
         for (id, member) in entry.members {
-            match member {
-                Some(member) => self.members.insert(id, member),
-                None => self.members.remove(&id),
-            };
+            self.bytes -= self.members.remove(&id).map_or(0, |old| old.bytes(&id));
+            if let Some(member) = member {
+                self.bytes += member.bytes(&id);
+                self.members.insert(id, member);
+            }
         }
         if let Some(generation) = entry.generation {
             self.generation = generation;
@@ -122,19 +185,53 @@ impl StoredGroup {
             self.unused_since_ms = None;
         }
         self.unused_since_ms = entry.unused_since_ms.or(self.unused_since_ms);
-        let commits = entry.commits.into_iter();
-        self.commits.extend(commits.map(|(topic, partition, commit)| ((topic, partition), commit)));
+        for (topic, partition, commit) in entry.commits {
+            let old = self.commits.get(&(topic, partition));
+            if old.is_none_or(|old| old.order.0 != commit.order.0 || old.order.1 <= commit.order.1) {
+                self.bytes -= old.map_or(0, |old| COMMIT_BYTES + old.metadata.len());
+                self.bytes += COMMIT_BYTES + commit.metadata.len();
+                self.commits.insert((topic, partition), commit);
+            }
+        }
+    }
+
+    /// The memory of the group.
+    pub fn bytes(&self, id: &GroupId) -> usize {
+        if self.is_empty() { 0 } else { GROUP_BYTES + 3 * id.name.len() + self.bytes }
+    }
+
+    /// The memory that these commits would add: for new partitions, and for longer texts in the others.
+    pub fn growth(&self, commits: &[(TopicId, u16, Commit)]) -> (usize, usize) {
+        commits.iter().fold((0, 0), |(new, existing), (topic, partition, commit)| {
+            match self.commits.get(&(*topic, *partition)) {
+                Some(old) => (new, existing + commit.metadata.len().saturating_sub(old.metadata.len())),
+                None => (new + COMMIT_BYTES + commit.metadata.len(), existing),
+            }
+        })
+    }
+
+    fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = (&(TopicId, u16), &Commit)> {
+        self.commits.range((topic, 0)..=(topic, u16::MAX))
+    }
+
+    /// The offsets in these topics, or in all.
+    pub fn offsets(&self, topics: Option<&BTreeSet<TopicId>>) -> Vec<(TopicId, u16, Commit)> {
+        let flatten =
+            |(&(topic, partition), commit): (&(TopicId, u16), &Commit)| (topic, partition, commit.clone());
+        match topics {
+            Some(topics) => topics.iter().flat_map(|topic| self.of_topic(*topic)).map(flatten).collect(),
+            None => self.commits.iter().map(flatten).collect(),
+        }
     }
 
     /// An entry that leads to this state.
-    pub fn entry(&self) -> GroupEntry {
-        let commits = self.commits.iter();
-        let commits = commits.map(|((topic, partition), commit)| (*topic, *partition, commit.clone()));
+    pub fn snapshot(&self) -> GroupEntry {
+        let has_offsets = !failpoints::is_enabled(Failpoint::NoOffsetsInSnapshots);
         GroupEntry {
             members: self.members.iter().map(|(id, member)| (id.clone(), Some(member.clone()))).collect(),
             generation: Some(self.generation),
             classic: self.classic.clone(),
-            commits: commits.collect(),
+            commits: if has_offsets { self.offsets(None) } else { Vec::new() },
             unused_since_ms: self.unused_since_ms,
             ..GroupEntry::default()
         }
@@ -170,11 +267,6 @@ impl StoredGroup {
     pub fn is_empty(&self) -> bool {
         self.generation == 0 && self.members.is_empty() && self.commits.is_empty()
     }
-
-    /// The topics with committed offsets.
-    pub fn topics(&self) -> BTreeSet<TopicId> {
-        self.commits.keys().map(|(topic, _)| *topic).collect()
-    }
 }
 
 #[cfg(test)]
@@ -187,7 +279,7 @@ mod tests {
     const TOPIC: TopicId = TopicId(1);
 
     fn commit(offset: u64) -> GroupEntry {
-        let commit = Commit { offset, metadata: String::new(), topic_version: 5 };
+        let commit = Commit { offset: offset.cast_signed(), topic_version: 5, ..Commit::default() };
         GroupEntry { commits: vec![(TOPIC, 0, commit)], ..GroupEntry::default() }
     }
 
@@ -208,6 +300,16 @@ mod tests {
         assert_eq!(group.cleaning(false, 11 * UNUSED_MS - 1, |_, _| false), None, "nothing is stored twice");
         assert!(!clean(&mut group, false, 11 * UNUSED_MS));
         assert_eq!(group, StoredGroup::default());
+    }
+
+    #[test]
+    fn a_late_commit_replaces_no_later_one_of_its_process() {
+        let mut group = StoredGroup::default();
+        for (offset, order, expected) in [(7, (1, 5), 7), (6, (1, 4), 7), (-2, (1, 6), -2), (3, (2, 0), 3)] {
+            let commits = vec![(TOPIC, 0, Commit { offset, order, ..Commit::default() })];
+            group.apply(GroupEntry { commits, ..GroupEntry::default() });
+            assert_eq!(group.commits[&(TOPIC, 0)].offset, expected);
+        }
     }
 
     #[test]
@@ -262,13 +364,13 @@ mod tests {
                         None
                     }
                     Event::NewCoordinator => {
-                        // Also from its complete state, as after a compaction.
-                        let state = group.entry().split();
+                        // Also from its complete state, as after a snapshot.
+                        let state = group.snapshot().split();
                         group = StoredGroup::default();
                         log.iter().cloned().for_each(|entry| group.apply(entry));
-                        let mut compacted = StoredGroup::default();
-                        state.into_iter().for_each(|entry| compacted.apply(entry));
-                        prop_assert_eq!(&group, &compacted);
+                        let mut restored = StoredGroup::default();
+                        state.into_iter().for_each(|entry| restored.apply(entry));
+                        prop_assert_eq!(&group, &restored);
                         group.cleaning(false, now_ms, |_, _| false)
                     }
                     Event::Hours(hours) => {

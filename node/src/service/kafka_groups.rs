@@ -1,0 +1,181 @@
+//! Sends requests for the consumer groups of Kafka clients to their coordinators, along the links.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use futures_util::future::try_join_all;
+use hcube_api::topics::{CreateTopic, Partitions};
+use hcube_api::{Code, Problem};
+use hcube_broker::coordinator::BODY_BYTES_MAX;
+use hcube_broker::{Answer, Request};
+use hcube_coordinator::entry::Commit;
+use hcube_coordinator::error::GroupError;
+use hcube_coordinator::id::GroupId;
+use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupView, MemberRef, decode};
+use hcube_core::feature;
+use hcube_core::ids::{NodeId, Vertex};
+use hcube_core::meta::Topic;
+use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, kafka_groups_topic, slot_of};
+
+use super::broker::{BrokerClient, BrokerReply, topic_ref};
+use super::caller::Caller;
+use super::error::{needs_level, not_ready, unexpected_answer};
+
+/// Bytes of a group's name at most, as in Kafka.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+
+/// Why a request for a group has failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum CoordinatorError {
+    /// The coordinator has refused it.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// It is invalid, or has not reached the coordinator in time.
+    #[error("{}", .0.detail)]
+    Service(Problem),
+}
+
+impl From<Problem> for CoordinatorError {
+    fn from(problem: Problem) -> Self {
+        Self::Service(problem)
+    }
+}
+
+impl From<CoordinatorError> for Problem {
+    fn from(error: CoordinatorError) -> Self {
+        let error = match error {
+            CoordinatorError::Service(problem) => return problem,
+            CoordinatorError::Group(error) => error,
+        };
+        let code = match error {
+            GroupError::UnknownGroup => Code::UnknownGroup,
+            GroupError::DiskFull => Code::DiskFull,
+            GroupError::MemoryFull => Code::LimitReached,
+            GroupError::NotEmpty => Code::NotEmpty,
+            _ => return not_ready(&error.to_string()),
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+/// A commit that follows all earlier ones of this process.
+pub(crate) fn new_commit(topic: &Topic, offset: i64, metadata: String) -> Commit {
+    static PROCESS: LazyLock<u32> = LazyLock::new(rand::random);
+    static LAST: AtomicU64 = AtomicU64::new(0);
+    Commit {
+        offset,
+        metadata,
+        topic_version: topic.version,
+        order: (*PROCESS, LAST.fetch_add(1, Ordering::Relaxed)),
+    }
+}
+
+impl BrokerClient {
+    /// The client's group with this name. Clients without a scope may use all topics, and name others' groups as `SCOPE..NAME`.
+    ///
+    /// # Errors
+    /// `invalid-name`, `forbidden`.
+    pub fn kafka_group(&self, name: &str) -> Result<GroupId, Problem> {
+        let meta = self.handle.meta();
+        let scope = self.caller.scope(&meta.access)?;
+        let group =
+            scope.map_or_else(|| GroupId::parse(name), |scope| GroupId { scope, name: name.to_owned() });
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            let detail = format!("the name of a consumer group has 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Problem::new(Code::InvalidName, detail));
+        }
+        if meta.feature_level < feature::KAFKA_COORDINATOR && group.to_string().parse::<Name>().is_err() {
+            let problem =
+                needs_level(&format!("the name of consumer group {name:?}"), feature::KAFKA_COORDINATOR);
+            return Err(Problem::new(Code::InvalidName, problem.detail));
+        }
+        Ok(group)
+    }
+
+    pub fn group_call(&self, group: GroupId, member: MemberRef, request: GroupRequest) -> GroupCall {
+        GroupCall { group, client: self.caller.group_client(&self.handle.meta().access), member, request }
+    }
+
+    /// Sends a call to the coordinator of its group. Also returns the path that it took.
+    ///
+    /// # Errors
+    /// Those of the coordinator, and of the way to it.
+    pub async fn coordinate(
+        &self,
+        call: &GroupCall,
+    ) -> Result<(GroupResponse, Vec<Vertex>), CoordinatorError> {
+        self.coordinate_in(call.group.partition(), call).await
+    }
+
+    async fn coordinate_in(
+        &self,
+        partition: u16,
+        call: &GroupCall,
+    ) -> Result<(GroupResponse, Vec<Vertex>), CoordinatorError> {
+        let request = call.encode(topic_ref(&*self.groups_topic().await?), partition);
+        if request.bytes() > BODY_BYTES_MAX {
+            return Err(GroupError::TooLarge.into());
+        }
+        let BrokerReply { answer, path } = self.request(request).await?;
+        Ok((decode(&answer)?, path))
+    }
+
+    /// The groups that the client may see, with its names for them. `is_local` selects those that this peer coordinates.
+    ///
+    /// # Errors
+    /// Those of [`Self::coordinate`].
+    pub async fn list_kafka_groups(
+        &self,
+        is_local: bool,
+        has_partitions: bool,
+    ) -> Result<Vec<(String, GroupView)>, CoordinatorError> {
+        let view = self.view();
+        // Without the topic, no Kafka client has used a group yet.
+        let (Some(topic), Ok(scope)) =
+            (view.meta.topic(&kafka_groups_topic()), self.caller.scope(&view.meta.access))
+        else {
+            return Ok(Vec::new());
+        };
+        let is_scoped = scope.is_some();
+        let group = GroupId { scope: scope.unwrap_or_default(), name: String::new() };
+        let call = self.group_call(group, MemberRef::default(), GroupRequest::List { has_partitions });
+        let leads = |partition| {
+            let status = view.status.shards.get(&slot_of(&topic.name, partition, view.meta.slots).into());
+            status.is_some_and(|status| status.leader == Some(view.status.node))
+        };
+        let partitions = (0..topic.partitions).filter(|partition| !is_local || leads(*partition));
+        let lists = try_join_all(partitions.map(|partition| self.coordinate_in(partition, &call))).await?;
+        let groups = lists.into_iter().flat_map(|(response, _)| response.into_groups());
+        Ok(groups
+            .map(|group| (if is_scoped { group.id.name.clone() } else { group.id.to_string() }, group))
+            .collect())
+    }
+
+    /// The peer that coordinates the groups of a partition. It has confirmed that with a majority.
+    ///
+    /// # Errors
+    /// Those of the partition's leader.
+    pub async fn find_coordinator(&self, partition: u16) -> Result<NodeId, Problem> {
+        let topic = topic_ref(&*self.groups_topic().await?);
+        match self.request(Request::Describe { topic, partition }).await?.answer {
+            Answer::Partition { leader, .. } => Ok(leader),
+            other => Err(unexpected_answer(&other)),
+        }
+    }
+
+    /// The topic of all groups. Its first use creates it.
+    async fn groups_topic(&self) -> Result<Arc<Topic>, Problem> {
+        let name = kafka_groups_topic();
+        if self.handle.meta().topic(&name).is_none() {
+            let partitions = Partitions::try_from(KAFKA_GROUPS_PARTITIONS).expect("a valid number");
+            let administrator = Self { caller: Arc::new(Caller::administrator()), ..self.clone() };
+            Box::pin(administrator.create_topic(&name, CreateTopic { partitions, ..CreateTopic::default() }))
+                .await?;
+        }
+        self.handle
+            .meta()
+            .topic(&name)
+            .cloned()
+            .ok_or_else(|| not_ready("the topic of the groups is being created"))
+    }
+}

@@ -1,0 +1,240 @@
+//! How far the consumer groups of Kafka clients are behind in the topics that they read, and changes of their positions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_api::groups::ResetGroup;
+use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupPartition};
+use hcube_api::{Code, Problem};
+use hcube_broker::request::StartPosition;
+use hcube_coordinator::error::GroupError;
+use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef};
+use hcube_coordinator::topics::named;
+use hcube_core::ids::{TopicId, Vertex};
+use hcube_core::meta::{Meta, Topic};
+use hcube_core::topic::{Name, alias_of, is_alias, kafka_groups_topic};
+use tokio::time::{Instant, sleep};
+
+use super::Service;
+use super::broker::BrokerClient;
+use super::caller::{Caller, SUBSCRIBE};
+use super::groups::age_seconds;
+use super::kafka_groups::{CoordinatorError, new_commit};
+use super::phase::closed;
+use super::reader::partitions::{CONCURRENCY, resolve_offsets};
+use super::reader::{ReadLimits, TopicReader};
+
+/// Reads only the position and the time of a record.
+const ONE_RECORD: ReadLimits = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
+/// How often the metrics are updated.
+const METRICS_INTERVAL: Duration = Duration::from_secs(15);
+/// With many groups, the pause between two updates is this many times longer than an update.
+const PAUSE_RATIO: u32 = 10;
+
+/// A group and its partitions of one topic.
+#[derive(Debug)]
+pub(crate) struct GroupInTopic {
+    topic: Arc<Topic>,
+    name: String,
+    members: u32,
+    /// With their positions and consumers.
+    partitions: Vec<KafkaGroupPartition>,
+    /// The path to the coordinator.
+    pub path: Vec<Vertex>,
+}
+
+/// The groups with their lag, in the topics that the client may read. `topic` selects one, and `is_local` this peer's groups.
+///
+/// # Errors
+/// Those of the coordinators and of the topics' leaders.
+pub(crate) async fn describe_all(
+    broker: &BrokerClient,
+    topic: Option<&Name>,
+    is_local: bool,
+) -> Result<Vec<KafkaGroupDescription>, Problem> {
+    let mut described = Vec::new();
+    for (name, group) in broker.list_kafka_groups(is_local, true).await? {
+        let meta = broker.handle.meta();
+        for found in in_topics(&meta, &name, &group) {
+            let may_read =
+                broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(&found.topic.name)).is_ok();
+            if may_read && topic.is_none_or(|topic| found.topic.name == *topic) {
+                match found.describe(broker).await {
+                    // The topic was deleted a moment ago.
+                    Err(problem) if problem.code == Code::UnknownTopic => {}
+                    description => described.push(description?),
+                }
+            }
+        }
+    }
+    Ok(described)
+}
+
+/// Updates the metrics of the groups that this peer coordinates, until the server shuts down.
+pub(crate) async fn update_metrics(service: Arc<Service>) {
+    let mut phases = service.phases.clone();
+    let update = async {
+        let mut pause = METRICS_INTERVAL;
+        loop {
+            sleep(pause).await;
+            let begin = Instant::now();
+            let Ok(handle) = service.member() else { continue };
+            let caller = Arc::new(Caller::administrator());
+            let broker = BrokerClient { handle, timeout_ms: service.config.timeout_ms, caller };
+            match describe_all(&broker, None, true).await {
+                Ok(groups) => service.node.metrics().kafka_groups.update(groups),
+                Err(problem) => tracing::debug!(%problem, "the metrics of Kafka's groups keep their values"),
+            }
+            pause = METRICS_INTERVAL.max(PAUSE_RATIO * begin.elapsed());
+        }
+    };
+    tokio::select! {
+        () = update => {}
+        () = closed(&mut phases) => {}
+    }
+}
+
+/// The topics in which a group has offsets, consumers or subscribers.
+fn in_topics(meta: &Meta, name: &str, group: &GroupView) -> Vec<GroupInTopic> {
+    let mut used: BTreeMap<TopicId, BTreeMap<u16, KafkaGroupPartition>> = BTreeMap::new();
+    for member in &group.members {
+        for topic in named(meta, &member.subscription.names) {
+            used.entry(topic.id).or_default();
+        }
+        for (topic, partition) in &member.assigned {
+            let consumer = format!("{}@{}", member.info.client, member.info.host);
+            used.entry(*topic).or_default().entry(*partition).or_default().consumer = Some(consumer);
+        }
+    }
+    for (topic, partition, offset) in &group.offsets {
+        used.entry(*topic).or_default().entry(*partition).or_default().position = u64::try_from(*offset).ok();
+    }
+    let members = u32::try_from(group.members.len()).unwrap_or(u32::MAX);
+    let in_topic = |(topic, mut used): (_, BTreeMap<_, _>)| {
+        let topic = Arc::clone(meta.topic_by_id(topic)?);
+        let partitions =
+            (0..topic.partitions).map(|partition| used.remove(&partition).unwrap_or_default()).collect();
+        Some(GroupInTopic { topic, name: name.to_owned(), members, partitions, path: Vec::new() })
+    };
+    used.into_iter().filter_map(in_topic).collect()
+}
+
+impl GroupInTopic {
+    /// Finds a group by its name or its [alias](alias_of).
+    ///
+    /// # Errors
+    /// `unknown-topic`, `unknown-group`, `forbidden`; those of the coordinator.
+    pub async fn find(broker: &BrokerClient, topic: &Name, alias: &Name) -> Result<Self, Problem> {
+        let topic = broker.topic(topic, SUBSCRIBE).await?;
+        let mut name = alias.to_string();
+        if is_alias(alias) {
+            let mut names = broker.list_kafka_groups(false, false).await?.into_iter().map(|(name, _)| name);
+            name = names.find(|name| alias_of(name) == *alias).unwrap_or(name);
+        }
+        let call =
+            broker.group_call(broker.kafka_group(&name)?, MemberRef::default(), GroupRequest::Describe);
+        let meta = broker.handle.meta();
+        if meta.topic(&kafka_groups_topic()).is_some() {
+            let (response, path) = broker.coordinate(&call).await?;
+            let mut topics =
+                response.into_groups().into_iter().flat_map(|group| in_topics(&meta, &name, &group));
+            if let Some(found) = topics.find(|found| found.topic.id == topic.id) {
+                return Ok(Self { path, ..found });
+            }
+        }
+        let detail = format!("no Kafka client reads topic {} as consumer group {name}", topic.name);
+        Err(Problem::new(Code::UnknownGroup, detail))
+    }
+
+    /// Moves a group without members to another position, as Kafka's tools do.
+    ///
+    /// # Errors
+    /// `not-empty`; those of an invalid position, and of the coordinator.
+    pub async fn reset(&mut self, broker: &BrokerClient, reset: &ResetGroup) -> Result<(), Problem> {
+        let mut commits = Vec::new();
+        for (partition, offset) in resolve_offsets(broker, &self.topic, &reset.to, reset.partition).await? {
+            // Consumers that find their offset deleted may continue at the end.
+            let offset = match offset {
+                0 => {
+                    self.reader(broker)
+                        .read_stored(partition, StartPosition::Earliest, ONE_RECORD)
+                        .await?
+                        .from
+                }
+                offset => offset,
+            };
+            commits.push((
+                self.topic.id,
+                partition,
+                new_commit(&self.topic, offset.cast_signed(), String::new()),
+            ));
+            self.partitions
+                .get_mut(usize::from(partition))
+                .into_iter()
+                .for_each(|one| one.position = Some(offset));
+        }
+        self.change(broker, GroupRequest::Commit(commits)).await
+    }
+
+    /// Deletes the offsets of a group without members in this topic.
+    ///
+    /// # Errors
+    /// `not-empty`; those of the coordinator.
+    pub async fn delete(&self, broker: &BrokerClient) -> Result<(), Problem> {
+        self.change(broker, GroupRequest::DeleteTopic(self.topic.id)).await
+    }
+
+    async fn change(&self, broker: &BrokerClient, request: GroupRequest) -> Result<(), Problem> {
+        let call = broker.group_call(broker.kafka_group(&self.name)?, MemberRef::default(), request);
+        match broker.coordinate(&call).await {
+            Err(CoordinatorError::Group(GroupError::NotEmpty | GroupError::UnknownMember)) => {
+                let (name, members) = (&self.name, self.members.max(1));
+                let detail = format!(
+                    "consumer group {name} has {members} consumers, which would overwrite the change; stop them first, or wait until \
+                     their sessions have timed out"
+                );
+                Err(Problem::new(Code::NotEmpty, detail).with("members", members))
+            }
+            result => Ok(result.map(drop)?),
+        }
+    }
+
+    /// Only the leader is sure to have the newest records.
+    fn reader(&self, broker: &BrokerClient) -> TopicReader {
+        let (broker, topic) = (broker.clone(), Arc::clone(&self.topic));
+        TopicReader { broker, topic, replica: None, leader: true, skips_deleted: true }
+    }
+
+    /// Measures the lag.
+    ///
+    /// # Errors
+    /// Those of the topic's leaders.
+    pub async fn describe(self, broker: &BrokerClient) -> Result<KafkaGroupDescription, Problem> {
+        let reader = &self.reader(broker);
+        let described = self.partitions.into_iter().zip(0..).map(|(mut described, partition)| async move {
+            let from = described.position.map_or(StartPosition::Latest, StartPosition::Offset);
+            let chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
+                // Clients may commit offsets that do not exist yet.
+                Err(problem) if problem.code == Code::OffsetOutOfRange => {
+                    reader.read_stored(partition, StartPosition::Latest, ONE_RECORD).await?
+                }
+                chunk => chunk?,
+            };
+            described.partition = partition;
+            described.high_watermark = chunk.high_watermark;
+            if described.position.is_some() {
+                described.lag = Some(chunk.high_watermark.saturating_sub(chunk.from));
+                described.lag_seconds =
+                    Some(age_seconds(chunk.batches.first().map(|batch| batch.timestamp_ms)));
+            } else {
+                described.without_commit = Some(chunk.high_watermark.saturating_sub(chunk.log_start));
+            }
+            Ok::<_, Problem>(described)
+        });
+        let described: Vec<_> = described.collect();
+        let partitions = stream::iter(described).buffered(CONCURRENCY).try_collect().await?;
+        Ok(KafkaGroupDescription::named(self.topic.name.clone(), self.name, self.members, partitions))
+    }
+}
