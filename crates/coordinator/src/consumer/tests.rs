@@ -185,6 +185,18 @@ fn an_instance_that_restarts_keeps_its_partitions() {
     );
 }
 
+#[test]
+fn the_next_coordinator_repeats_a_revocation_whose_response_was_lost() {
+    let mut group = Group::new(2, 1);
+    group.beat(1, true).unwrap();
+    group.settle();
+    group.consumers.members.get_mut("1").unwrap().target.clear();
+    group.beat(1, false).unwrap();
+    group.change_coordinator();
+    group.beat(1, true).unwrap();
+    assert!(group.clients[1].owned.is_empty());
+}
+
 #[derive(Debug, Clone)]
 enum Event {
     Beat(usize),

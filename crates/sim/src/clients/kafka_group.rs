@@ -101,7 +101,8 @@ impl SimKafkaGroup {
                 owner: String::new(),
             },
         );
-        let meta = sim.newest_meta().clone();
+        let all = sim.machines.iter().filter_map(|machine| Some(machine.peer()?.meta()));
+        let meta = Meta::clone(all.max_by_key(|meta| meta.topics_version()).expect("a peer has responded"));
         let log = TopicRef { name, id: LOG_ID, version: meta.topics_version() };
         let topic = Arc::clone(meta.topic_by_id(self.topic.id).expect("it was created before"));
         self.known = Some((meta, topic, log));
