@@ -57,7 +57,7 @@ stages_changed_by() {
 stages_reached_by() {
     case $1 in
         */tests/* | */benches/*) ;;
-        Cargo.* | crates/core/* | crates/log/* | crates/consensus/* | crates/broker/* | crates/storage/*)
+        Cargo.* | crates/core/* | crates/log/* | crates/consensus/* | crates/broker/* | crates/coordinator/* | crates/storage/*)
             echo simulation failpoints processes verify kubernetes
             ;;
         crates/sim/* | node/console/*) ;;

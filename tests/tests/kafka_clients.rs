@@ -357,6 +357,51 @@ fn consumers_of_the_newer_protocol_share_partitions_while_coordinators_are_kille
     assert!(output.starts_with("shared\n"), "{output}");
 }
 
+/// Replaces the consumers of a group one at a time, from one protocol to the other and back. Prints how often a message was read.
+const CHANGE_PROTOCOL: &str = r#"
+import collections, sys, time
+from confluent_kafka import Consumer, Producer
+
+servers = {"bootstrap.servers": sys.argv[1]}
+producer = Producer({**servers, "enable.idempotence": True})
+consumers, seen, sent = [], collections.Counter(), 0
+
+def wait(condition, publishes):
+    global sent
+    end = time.time() + 60
+    while not condition():
+        if time.time() > end:
+            sys.exit(f"{[consumer.assignment() for consumer in consumers]}, {len(seen)} of {sent} messages")
+        if publishes:
+            producer.produce("t", str(sent), partition=sent % 6)
+            sent += 1
+        for consumer in consumers:
+            seen.update(message.value() for message in consumer.consume(100, 0.01) if not message.error())
+
+classic = {"group.protocol": "classic", "heartbeat.interval.ms": 500}
+for settings in [classic, classic, {"group.protocol": "consumer"}, {"group.protocol": "consumer"}, classic, classic]:
+    if len(consumers) == 2:
+        consumers.pop(0).close()
+    consumers.append(Consumer({**servers, "group.id": "rolling update", "auto.offset.reset": "earliest", **settings}))
+    consumers[-1].subscribe(["t"])
+    wait(lambda: all(len(consumer.assignment()) == 6 / len(consumers) for consumer in consumers), True)
+producer.flush(60)
+wait(lambda: len(seen) == sent, False)
+print(max(seen.values()))
+"#;
+
+#[test]
+fn a_running_group_changes_its_protocol_and_back_without_repeating_a_message() {
+    let cluster = LocalCluster::up(3);
+    cluster.create_topic("t", 6);
+    let dir = tempfile::tempdir().unwrap();
+    install_python_client(dir.path());
+    let mut python = Command::new("python3");
+    python.args(["-c", CHANGE_PROTOCOL, &cluster.endpoint(0).replace("http://", "")]);
+    python.env("PYTHONPATH", dir.path().join("python"));
+    assert_eq!(RunningCommand::start(python).finish(seconds(300)).ok(), "1\n");
+}
+
 #[test]
 fn a_token_is_the_password_and_its_rights_apply() {
     let cluster = LocalCluster::up_with_tls(1);

@@ -189,7 +189,9 @@ impl ConsumerGroup {
         self.reconcile(now, id, owned);
         let interval = if self.state() == "Stable" { INTERVAL } else { SHORT_INTERVAL };
         let member = &self.members[id];
-        let is_confirmed = epoch != JOINING && member.revoking.is_empty() && member.confirmed.iter().eq(member.assigned.keys());
+        let is_confirmed = epoch != JOINING
+            && member.revoking.is_empty()
+            && member.confirmed.iter().eq(member.assigned.keys());
         Ok(HeartbeatResult {
             epoch: member.state.epoch,
             interval,

@@ -177,3 +177,18 @@ pub struct Retention {
     /// The oldest records are deleted while the partition is larger than this many bytes.
     pub bytes: Option<u64>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_text_has_a_valid_alias_of_its_own() {
+        assert_eq!(alias_of("billing").as_str(), "billing");
+        let long = "ü".repeat(300);
+        let texts = ["a b", "a/b", "..", &long];
+        let aliases = std::collections::BTreeSet::from(texts.map(alias_of));
+        assert_eq!(aliases.len(), texts.len());
+        assert!(aliases.iter().all(|alias| is_alias(alias) && alias.as_str().parse::<Name>().is_ok()));
+    }
+}

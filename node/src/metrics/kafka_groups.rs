@@ -68,3 +68,19 @@ impl KafkaGroupMetrics {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_group_stays_text() {
+        let mut registry = Registry::default();
+        let group =
+            KafkaGroupDescription::named("t".parse().unwrap(), "a\"} 1\n\\".to_owned(), 2, Vec::new());
+        KafkaGroupMetrics::register(&mut registry).update(vec![group]);
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert!(text.contains(r#"members{topic="t",group="a\"} 1\n\\"} 2"#), "{text}");
+    }
+}

@@ -192,6 +192,16 @@ impl KafkaClient {
         self.committed().await
     }
 
+    /// The first committed offset of a group.
+    async fn offset(&mut self, group: &str) -> Option<i64> {
+        let group = OffsetFetchRequestGroup::default().with_group_id(group.to_owned().into());
+        let fetch = OffsetFetchRequestData::default().with_groups(vec![group.with_topics(None)]);
+        let mut fetched = self.request(ApiKey::OffsetFetch, 8, |out| fetch.write(out, 8).unwrap()).await;
+        let group = OffsetFetchResponseData::read(&mut fetched, 8).unwrap().groups.remove(0);
+        assert_eq!(group.error_code, 0);
+        group.topics.first().map(|topic| topic.partitions[0].committed_offset)
+    }
+
     async fn committed(&mut self) -> i16 {
         let mut response = self.receive(ApiKey::OffsetCommit, 8).await;
         OffsetCommitResponseData::read(&mut response, 8).unwrap().topics[0].partitions[0].error_code
@@ -233,14 +243,15 @@ async fn the_last_of_many_commits_counts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_address_is_enough_for_all_peers() {
+    // More peers than replicas, so some know no leader of a coordinator's partition.
     let shared_hosts = vec!["Localhost".parse().unwrap()];
-    let hypercube = TestHypercube::with_tls(3, Config { shared_hosts, ..Config::default() }, |_| ()).await;
+    let hypercube = TestHypercube::with_tls(5, Config { shared_hosts, ..Config::default() }, |_| ()).await;
     let create = hypercube.request(0, Method::PUT, "/v1/topics/quakes").bearer_auth(TOKEN).body("{}");
     assert_eq!(send(create).await.status, 201);
     let addresses: Vec<SocketAddr> =
         hypercube.peers.iter().map(|peer| peer.server.client_address()).collect();
     let mut direct = KafkaClient::connect(&hypercube, addresses[0], "127.0.0.1").await;
-    eventually("three brokers", async || (direct.brokers().await.len() == 3).then_some(())).await;
+    eventually("five brokers", async || (direct.brokers().await.len() == 5).then_some(())).await;
     // A load balancer would choose a peer for each connection.
     let mut clients = Vec::new();
     for address in &addresses {
@@ -323,4 +334,51 @@ async fn any_peer_serves_all_groups_over_http() {
     }
     let other = send(hypercube.get(0, "/v1/kafka-groups?topic=other")).await;
     assert_eq!(other.code(), "unknown-topic");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_name_of_a_group_is_any_text() {
+    let hypercube = TestHypercube::new(1).await;
+    hypercube.create("quakes", 1).await;
+    let mut client = KafkaClient::without_tls(hypercube.peers[0].server.client_address()).await;
+    let long = "x".repeat(5_000);
+    let names = ["billing service", "team/app", "team..app", "..", "say \"<b>\"\\\n", "grün", &long];
+    for (name, offset) in names.into_iter().zip(0..) {
+        commit(&hypercube, "quakes", name, offset).await;
+    }
+    let listed = send(hypercube.get(0, "/v1/kafka-groups")).await.json();
+    for (name, offset) in names.into_iter().zip(0..) {
+        assert_eq!(client.offset(name).await, Some(offset), "{name}");
+        let mut groups = listed["groups"].as_array().unwrap().iter();
+        let group = groups.find(|group| group.get("name").unwrap_or(&group["group"]) == name).unwrap();
+        let by_alias = format!("/v1/topics/quakes/kafka-groups/{}", group["group"].as_str().unwrap());
+        assert_eq!(send(hypercube.get(0, &by_alias)).await.json(), *group);
+    }
+    let path = "/v1/topics/quakes/kafka-groups/team%2Fapp";
+    assert_eq!(send(hypercube.get(0, path)).await.json()["name"], "team/app");
+    assert_eq!(send(hypercube.request(0, Method::DELETE, path)).await.status, 204);
+    assert_eq!(send(hypercube.get(0, path)).await.code(), "unknown-group");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_without_a_position_show_their_messages() {
+    let hypercube = TestHypercube::new(1).await;
+    hypercube.create("quakes", 2).await;
+    for partition in [0, 1, 1] {
+        let publish = hypercube.post(0, "/v1/topics/quakes/messages").header("hcube-partition", partition);
+        assert_eq!(send(publish.body("x")).await.status, 200);
+    }
+    // KafkaJS gives up a position in this way.
+    commit(&hypercube, "quakes", "g", -2).await;
+    let mut client = KafkaClient::without_tls(hypercube.peers[0].server.client_address()).await;
+    assert_eq!(client.offset("g").await, Some(-2));
+    let group = send(hypercube.get(0, "/v1/topics/quakes/kafka-groups/g")).await.json();
+    let partitions = json!([
+        {"partition": 0, "high_watermark": 1, "without_commit": 1},
+        {"partition": 1, "high_watermark": 2, "without_commit": 2},
+    ]);
+    assert_eq!(
+        (&group["lag"], &group["without_commit"], &group["partitions"]),
+        (&json!(0), &json!(3), &partitions)
+    );
 }

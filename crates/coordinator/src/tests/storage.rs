@@ -71,3 +71,26 @@ fn unused_groups_expire_under_any_coordinator() {
         (None, vec![CoordinatorWarning::Expired("g".into())])
     );
 }
+
+/// The file has partition, key and value of the messages that a peer of the second release has stored.
+#[test]
+fn groups_of_the_second_release_keep_their_offsets_and_members() {
+    let mut peer = peer();
+    for line in include_str!("level-2.txt").lines() {
+        let [partition, key, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        assert_eq!(GroupId::parse(key).partition().to_string(), partition);
+        let value = value.replace("f7fbcaff0d88bd372a21b93418f82b6d", &TOPIC.to_string());
+        peer.append(&[entry(key, &value), Record::default(), entry(key, "published by a client")]);
+    }
+    peer.elect();
+    for (scope, name, id, generation) in [
+        ("shop", "old", "rdkafka-78f8f127d64e77bc93088d840176a05b", 1),
+        ("", "new", "Kz6jRFEJS6+XeG0fwb5R3A", 2),
+    ] {
+        peer.group = GroupId { scope: scope.to_owned(), name: name.to_owned() };
+        let group = peer.describe();
+        assert_eq!(group.offsets, [(TOPIC, 0, 7), (TOPIC, 1, 3)]);
+        assert_eq!(group.members[0].assigned, partitions(&[0, 1]));
+        assert_eq!(peer.commit(member(id, generation), 8), Ok(()));
+    }
+}
