@@ -248,9 +248,14 @@ impl Run {
             self.sim.machines[*at].peer().and_then(|peer| peer.role(shard)).is_some_and(|role| role.leads)
         };
         let leader = self.sim.running_members().into_iter().find(leads);
-        if let Some(at) = leader.filter(|_| once_in(&mut self.sim.streams.groups, 4)) {
+        let crashed = leader.filter(|_| once_in(&mut self.sim.streams.groups, 4));
+        if let Some(at) = crashed {
             self.sim.crash(at);
             self.settle_kafka_group(false);
+        }
+        let targets = self.sim.running_members();
+        self.clients.kafka_group.stop(&mut self.sim, &targets);
+        if crashed.is_some() {
             self.heal();
         }
     }

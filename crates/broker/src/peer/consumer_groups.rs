@@ -300,9 +300,14 @@ impl Peer {
     /// Removes the progress of deleted groups from the slots that this peer leads, and ends their requests.
     pub(super) fn forget_deleted_groups(&mut self) {
         let keys = self.group_queues.keys().copied();
-        let unknown: Vec<GroupKey> =
-            keys.filter(|key| self.group_settings(key.1.0, key.2).is_none()).collect();
-        unknown.into_iter().for_each(|key| self.drop_group_queue(key));
+        // A leader whose metadata is behind keeps the timers of the groups that it does not know yet.
+        let is_deleted = |(shard, partition, group): &GroupKey| {
+            let is_open =
+                self.slots.get(shard).is_some_and(|replica| replica.slot.partition(*partition).is_some());
+            self.group_settings(partition.0, *group).is_none()
+                && (!is_open || self.meta.is_group_deleted(partition.0, *group))
+        };
+        keys.filter(is_deleted).collect::<Vec<_>>().into_iter().for_each(|key| self.drop_group_queue(key));
         let mut deleted = Vec::new();
         for (shard, replica) in self.slots.iter().filter(|(shard, _)| self.is_ready_leader(**shard)) {
             for (partition, state) in replica.slot.partitions() {

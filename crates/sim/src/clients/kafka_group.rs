@@ -277,6 +277,15 @@ impl SimKafkaGroup {
         }
     }
 
+    /// Lets all consumers leave, so that the coordinator has nothing more to store.
+    pub fn stop(&mut self, sim: &mut Simulation, targets: &[usize]) {
+        self.sent.clear();
+        for ConsumerProcess { consumer, .. } in std::mem::take(&mut self.processes) {
+            let Some(at) = pick(&mut sim.streams.groups, targets) else { return };
+            self.send(sim, at, consumer.member.clone(), consumer.leave(), SentRequest::Leave);
+        }
+    }
+
     /// Counts changes, responses and reads from now on.
     pub fn mark(&mut self) {
         self.changes = 0;

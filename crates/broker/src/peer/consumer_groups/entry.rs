@@ -123,8 +123,11 @@ impl Peer {
             }
             request.changes.iter().for_each(|change| draft.add(change.clone()));
             let mut changes = !request.changes.is_empty();
-            // A repeated request may have leased its records already.
-            if let Some(take) = request.take.filter(|take| draft.applied.run_of(take.holder).is_none()) {
+            // A repeated request may have leased its records already, also in this entry.
+            let take = request.take.filter(|take| draft.applied.run_of(take.holder).is_none());
+            let is_repeated = take.is_some_and(|take| draft.progress().run_of(take.holder).is_some());
+            changes |= is_repeated;
+            if let Some(take) = take.filter(|_| !is_repeated) {
                 match draft.next_take(&queue.timers, &take, self.now.mono_ms) {
                     Ok(Some(change)) if take.max_records > 0 => {
                         draft.add(change);
@@ -223,6 +226,18 @@ mod tests {
             other => panic!("{other:?}"),
         };
         changes.iter().map(taken).collect()
+    }
+
+    #[test]
+    fn a_request_that_is_repeated_within_an_entry_gets_one_lease() {
+        let mut fixture = fixture(GroupOrder::None);
+        let first = fixture.add(1, 2, 500, Vec::new());
+        let request = fixture.peer().calls.get(first).unwrap().request.clone();
+        let second =
+            fixture.peer().calls.insert(Call::new(Origin::Peer(NodeId(9), 1), request, 60_000, Vec::new()));
+        let plan = fixture.plan(vec![first, second]);
+        assert_eq!(plan.calls, [(first, Some(1)), (second, Some(1))]);
+        assert!(matches!(plan.command, Some(SlotCommand::Consume { changes, .. }) if changes.len() == 1));
     }
 
     #[test]
