@@ -111,7 +111,7 @@ pub(crate) struct ConsumerMember {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct ConsumerGroup {
+pub(crate) struct ModernGroup {
     /// Rises with each assignment.
     pub epoch: i32,
     pub assignor: Assignor,
@@ -122,7 +122,7 @@ pub(crate) struct ConsumerGroup {
     not_before: Duration,
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// The next heartbeat computes the targets from the current assignments.
     pub fn restore(epoch: i32, members: BTreeMap<String, ConsumerMember>) -> Self {
         let epoch = members.values().map(|member| member.state.epoch).fold(epoch.max(1), i32::max);

@@ -14,14 +14,14 @@ use crate::classic::{
     CONSUMERS, ClassicGroup, ClassicMember, ClassicPhase, MEMBER_BYTES_MAX, MEMBERS_MAX, SESSION_MAX,
     SESSION_MIN, StoredGeneration,
 };
-use crate::consumer::{ConsumerGroup, ConsumerMember, Heartbeat, JOINING};
+use crate::consumer::{ConsumerMember, Heartbeat, JOINING, ModernGroup};
 use crate::embedded::read_assignment;
 use crate::entry::{Commit, GroupEntry, StoredGroup, StoredMember, member_bytes};
 use crate::error::GroupError;
 use crate::id::GroupId;
 use crate::migration::{adopt, downgrade, info_of, upgrade};
 use crate::request::{GroupRequest, GroupResponse, GroupResult, GroupView, MemberRef, MemberView};
-use crate::topics::{GroupClient, TopicSubscription, named};
+use crate::topics::{GroupCaller, TopicSubscription, named};
 
 /// A member may change its subscription and get an assignment of this many bytes, however full the memory is.
 const SMALL_BYTES: usize = 4 << 10;
@@ -38,7 +38,7 @@ pub(crate) struct Headroom {
 pub(crate) struct GroupContext<'c> {
     pub now: Duration,
     pub meta: &'c Meta,
-    pub client: &'c GroupClient,
+    pub client: &'c GroupCaller,
     pub member: &'c MemberRef,
     pub headroom: Headroom,
 }
@@ -47,7 +47,7 @@ pub(crate) struct GroupContext<'c> {
 #[derive(Debug)]
 enum Members {
     Classic(ClassicGroup),
-    Consumer(ConsumerGroup),
+    Consumer(ModernGroup),
 }
 
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl CoordinatedGroup {
         } else {
             // The log has both kinds if a change of the protocol was stored in part.
             consumers.extend(classic.into_iter().map(|(id, member)| (id, adopt(now, meta, &member))));
-            Members::Consumer(ConsumerGroup::restore(generation, consumers))
+            Members::Consumer(ModernGroup::restore(generation, consumers))
         };
     }
 

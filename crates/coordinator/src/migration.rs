@@ -12,17 +12,17 @@ use hcube_core::meta::Meta;
 use crate::assignor::PartitionSet;
 use crate::classic::{CONSUMERS, ClassicGroup, ClassicMember, Joined, OpaqueBytes, StoredGeneration, Synced};
 use crate::consumer::{
-    ConsumerGroup, ConsumerInfo, ConsumerMember, Heartbeat, JOINING, StoredConsumer, TopicSearch,
+    ConsumerInfo, ConsumerMember, Heartbeat, JOINING, ModernGroup, StoredConsumer, TopicSearch,
 };
 use crate::embedded::{read_assignment, write_assignment};
 use crate::error::GroupError;
-use crate::topics::{GroupClient, TopicSubscription};
+use crate::topics::{GroupCaller, TopicSubscription};
 
 /// Assignors whose members need no user data in their assignments. librdkafka still sends some.
 const PLAIN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// The same members, whose partitions the coordinator assigns from now on.
-pub(crate) fn upgrade(now: Duration, meta: &Meta, group: &ClassicGroup) -> Result<ConsumerGroup, GroupError> {
+pub(crate) fn upgrade(now: Duration, meta: &Meta, group: &ClassicGroup) -> Result<ModernGroup, GroupError> {
     let mut members = group.members.values().map(|session| &session.member);
     let is_custom = |member: &ClassicMember| {
         let has_user_data = read_assignment(meta, &member.assignment.0).is_some_and(|(_, has_any)| has_any);
@@ -34,7 +34,7 @@ pub(crate) fn upgrade(now: Duration, meta: &Meta, group: &ClassicGroup) -> Resul
         return Err(GroupError::CustomAssignor);
     }
     let members = group.members.iter().map(|(id, session)| (id.clone(), adopt(now, meta, &session.member)));
-    Ok(ConsumerGroup::restore(group.generation, members.collect()))
+    Ok(ModernGroup::restore(group.generation, members.collect()))
 }
 
 /// A classic member that keeps its partitions. Without an assignment, it has those with which it has joined.
@@ -62,7 +62,7 @@ pub(crate) fn adopt(now: Duration, meta: &Meta, member: &ClassicMember) -> Consu
 }
 
 /// The members as a classic group that rebalances, if none uses the newer protocol.
-pub(crate) fn downgrade(now: Duration, meta: &Meta, group: &ConsumerGroup) -> Option<ClassicGroup> {
+pub(crate) fn downgrade(now: Duration, meta: &Meta, group: &ModernGroup) -> Option<ClassicGroup> {
     let members = group.members.iter().map(|(id, member)| {
         let classic = member.state.classic.clone()?;
         let assignment = OpaqueBytes(write_assignment(meta, &member.partitions()));
@@ -77,7 +77,7 @@ pub(crate) fn info_of(member: &ClassicMember) -> ConsumerInfo {
     ConsumerInfo { instance: instance.clone(), client: client.clone(), host: host.clone(), rack: None }
 }
 
-impl ConsumerGroup {
+impl ModernGroup {
     /// What a classic member has joined with.
     pub(crate) fn classic(&self, id: &str) -> Result<&ClassicMember, GroupError> {
         self.members.get(id).and_then(|member| member.state.classic.as_ref()).ok_or(GroupError::UnknownMember)
@@ -88,7 +88,7 @@ impl ConsumerGroup {
         &mut self,
         (now, meta): (Duration, &Meta),
         (id, previous): (&str, Option<String>),
-        client: &GroupClient,
+        client: &GroupCaller,
         member: ClassicMember,
     ) -> Result<Joined, GroupError> {
         let others =

@@ -16,7 +16,7 @@ use crate::consumer::{ConsumerInfo, Heartbeat, HeartbeatResult};
 use crate::entry::Commit;
 use crate::error::GroupError;
 use crate::id::GroupId;
-use crate::topics::{GroupClient, TopicSubscription};
+use crate::topics::{GroupCaller, TopicSubscription};
 
 /// How long a request waits for the end of a rebalance before it gets [`GroupResponse::Waiting`].
 pub(crate) const WAIT: Duration = Duration::from_millis(800);
@@ -25,7 +25,7 @@ pub(crate) const WAIT: Duration = Duration::from_millis(800);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct GroupCall {
     pub group: GroupId,
-    pub client: GroupClient,
+    pub client: GroupCaller,
     pub member: MemberRef,
     pub request: GroupRequest,
 }

@@ -21,7 +21,7 @@ use crate::classic::{CONSUMERS, ClassicMember, Joined, OpaqueBytes};
 use crate::embedded::{read_assignment, write_assignment, write_partitions};
 use crate::entry::Commit;
 use crate::request::{GroupRequest, GroupResponse, GroupResult, GroupView, MemberRef, decode};
-use crate::topics::GroupClient;
+use crate::topics::GroupCaller;
 
 const TOPIC: TopicId = TopicId(1);
 const SESSION: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ struct TestPeer {
     appends: usize,
     is_full: bool,
     group: GroupId,
-    client: GroupClient,
+    client: GroupCaller,
     calls: u64,
     responses: BTreeMap<u64, GroupResult>,
 }
@@ -74,7 +74,7 @@ impl TestPeer {
             appends: 0,
             is_full: false,
             group: GroupId::parse("g"),
-            client: GroupClient::default(),
+            client: GroupCaller::default(),
             calls: 0,
             responses: BTreeMap::new(),
         };

@@ -18,7 +18,7 @@ const PATTERN_BYTES_MAX: usize = 256 << 10;
 
 /// The sender of a request, whose token the first peer has checked.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct GroupClient {
+pub struct GroupCaller {
     /// `None` for a client with all rights.
     pub identity: Option<Identity>,
     /// The namespace of the hypercube.
@@ -39,7 +39,7 @@ pub struct TopicSubscription {
     pub identity: Option<Identity>,
 }
 
-impl GroupClient {
+impl GroupCaller {
     fn may_read(&self, meta: &Meta, identity: Option<&Identity>, topic: &Topic) -> bool {
         // The first peer knows whether the token has expired.
         let decide =

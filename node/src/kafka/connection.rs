@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::iter::{from_fn, once};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
-use super::request::{KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions};
+use super::request::{ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions};
 use crate::service::Service;
 use crate::service::admission::{ClientConnection, RequestResources, Session};
 use crate::service::broker::BrokerClient;
@@ -68,6 +69,7 @@ struct Shared<'c> {
     producer: ProducerConnection,
     /// Requests for a group hold this while they are served.
     turns: Arc<tokio::sync::Mutex<()>>,
+    presence: Arc<ClientPresence>,
 }
 
 impl KafkaConnection {
@@ -95,6 +97,7 @@ impl KafkaConnection {
             throttle: Throttle::new(&self.client.limits.rates),
             producer: ProducerConnection::new(),
             turns: Arc::default(),
+            presence: Arc::default(),
         };
         // The next request. Responses are sent while it waits to be admitted.
         let mut next: Option<BoxFuture<'_, io::Result<Serving>>> = None;
@@ -127,7 +130,10 @@ impl KafkaConnection {
                 }
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
                     Some((frame, memory)) => next = Some(Box::pin(self.begin(frame, memory, shared))),
-                    None => is_reading = false,
+                    None => {
+                        shared.presence.is_closed.store(true, Ordering::Relaxed);
+                        is_reading = false;
+                    }
                 },
             }
         }
@@ -149,7 +155,7 @@ impl KafkaConnection {
     /// Admits a request, and returns the future that serves it. A publish is at the core before that, so publishes keep
     /// their order. Requests for a group wait for their turn.
     async fn begin(&self, frame: Bytes, mut memory: Reservation, shared: &Shared<'_>) -> io::Result<Serving> {
-        let Shared { login, throttle, producer, turns } = shared;
+        let Shared { login, throttle, producer, turns, presence } = shared;
         if login.takes_bare_message() {
             return Ok(Reply::ready(login.authenticate_bare(frame).await?, false));
         }
@@ -188,6 +194,7 @@ impl KafkaConnection {
             client: self.client.remote,
             client_id: std::mem::take(&mut request.client_id),
             shared_address: self.shared_address.clone(),
+            presence: Arc::clone(presence),
         };
         request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {

@@ -5,17 +5,23 @@ pub(super) mod classic;
 pub(super) mod consumer;
 pub(super) mod offsets;
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use futures_util::FutureExt as _;
 use hcube_api::Code;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
+use tokio::time::sleep;
 
-use super::request::KafkaContext;
-use crate::service::error::shutting_down;
+use super::request::{ClientPresence, KafkaContext};
 use crate::service::kafka_groups::CoordinatorError;
 use crate::service::phase::closed;
+
+/// How often a request is repeated while this peer is overloaded.
+const RETRIES_MAX: u32 = 3;
 
 /// Sends a request to the coordinator of a group, and repeats it until a rebalance has ended.
 async fn call(
@@ -25,17 +31,27 @@ async fn call(
     request: GroupRequest,
 ) -> Result<GroupResponse, CoordinatorError> {
     let mut call = context.broker.group_call(context.broker.kafka_group(group.as_str())?, member, request);
-    loop {
-        match context.broker.coordinate(&call).await?.0 {
-            GroupResponse::Waiting
+    let ClientPresence { is_closed, has_given_up } = &*context.presence;
+    let mut retries = 0..RETRIES_MAX;
+    while !has_given_up.load(Ordering::Relaxed) {
+        match context.broker.coordinate(&call).await {
+            Ok((GroupResponse::Waiting, _))
                 if closed(&mut context.service.phases.clone()).now_or_never().is_some() =>
             {
-                return Err(shutting_down().into());
+                break;
             }
-            GroupResponse::Waiting => call = call.follow_up(),
-            response => return Ok(response),
+            Ok((GroupResponse::Waiting, _)) => call = call.follow_up(),
+            // Also right after a pause of this peer. KafkaJS would rebalance after an error.
+            Err(CoordinatorError::Service(problem))
+                if problem.code == Code::Overloaded && retries.next().is_some() =>
+            {
+                sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or_default())).await;
+                has_given_up.store(is_closed.load(Ordering::Relaxed), Ordering::Relaxed);
+            }
+            result => return result.map(|(response, _)| response),
         }
     }
+    Err(GroupError::Unavailable.into())
 }
 
 /// A negative generation is none.

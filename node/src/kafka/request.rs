@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -90,6 +91,16 @@ pub(super) struct KafkaContext {
     pub client_id: String,
     /// Only for clients that cannot reach each peer at an address of its own. They see a single broker at this one.
     pub shared_address: Option<Arc<SharedAddress>>,
+    pub presence: Arc<ClientPresence>,
+}
+
+/// Whether the client of a connection still waits for its responses.
+#[derive(Debug, Default)]
+pub(super) struct ClientPresence {
+    /// It has closed the connection. What it has sent before is still served.
+    pub is_closed: AtomicBool,
+    /// It has done so while this peer could not serve it. Its remaining commits could replace later ones.
+    pub has_given_up: AtomicBool,
 }
 
 impl KafkaContext {

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hcube_api::access::Sha256Hex;
 use hcube_api::{Code, Problem};
 use hcube_coordinator::id::GroupId;
-use hcube_coordinator::topics::GroupClient;
+use hcube_coordinator::topics::GroupCaller;
 use hcube_core::access::{
     Access, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Quota, SCOPE_SEPARATOR, TOKEN_SCOPE,
     TargetTopic, Verb, check_namespace,
@@ -394,10 +394,10 @@ impl Caller {
     }
 
     /// The sender as a coordinator of Kafka's groups sees it.
-    pub fn group_client(&self, rules: &Access) -> GroupClient {
+    pub fn group_caller(&self, rules: &Access) -> GroupCaller {
         let identity =
             if let Sender::Client(client) = &self.sender { Some(client.identity.clone()) } else { None };
-        GroupClient { identity, home: self.home.to_string(), access_version: rules.version }
+        GroupCaller { identity, home: self.home.to_string(), access_version: rules.version }
     }
 
     /// The Kafka group `NAMESPACE/GROUP`, if the sender may read its offsets. Autoscalers need that, and only an administrator can

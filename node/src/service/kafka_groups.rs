@@ -93,7 +93,7 @@ impl BrokerClient {
     }
 
     pub fn group_call(&self, group: GroupId, member: MemberRef, request: GroupRequest) -> GroupCall {
-        GroupCall { group, client: self.caller.group_client(&self.handle.meta().access), member, request }
+        GroupCall { group, client: self.caller.group_caller(&self.handle.meta().access), member, request }
     }
 
     /// Sends a call to the coordinator of its group. Also returns the path that it took.

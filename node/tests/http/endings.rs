@@ -310,8 +310,15 @@ async fn only_administrators_reach_the_topic_of_the_groups() {
     let mut client = connect(&cube, &token).await;
     assert_eq!(client.publish(KAFKA_GROUPS, 0, "x").await.0, ErrorCode::InvalidTopicException);
     assert_eq!(client.fetch_code(KAFKA_GROUPS).await, ErrorCode::TopicAuthorizationFailed);
-    assert!(client.has_coordinator("/billing").await);
-    assert!(!client.has_coordinator("/TOKEN3.app..billing").await, "the group of another token");
+    assert_eq!(
+        send(cube.request(0, Method::PUT, "/v1/topics/orders").bearer_auth(TOKEN).body("{}")).await.status,
+        201
+    );
+    let mut administrator = connect(&cube, TOKEN).await;
+    for (group, expected) in [("billing", Some(5)), ("TOKEN3.app..billing", None)] {
+        assert_eq!(administrator.commit("orders", group, 5).await, 0);
+        assert_eq!(client.offset(&format!("/{group}")).await, expected, "{group}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -193,7 +193,7 @@ impl KafkaClient {
     }
 
     /// The first committed offset of a group.
-    async fn offset(&mut self, group: &str) -> Option<i64> {
+    pub async fn offset(&mut self, group: &str) -> Option<i64> {
         let group = OffsetFetchRequestGroup::default().with_group_id(group.to_owned().into());
         let fetch = OffsetFetchRequestData::default().with_groups(vec![group.with_topics(None)]);
         let mut fetched = self.request(ApiKey::OffsetFetch, 8, |out| fetch.write(out, 8).unwrap()).await;

@@ -179,7 +179,7 @@ async fn only_static_tokens_see_the_offsets_of_other_namespaces() {
         (scaler.clone(), "g", (ErrorCode::None, None)),
         // It may only publish.
         (static_token(), "shop/g", (ErrorCode::None, None)),
-        (server.token("audit/reader", AUDIENCE, 3600), "shop/g", (ErrorCode::GroupAuthorizationFailed, None)),
+        (server.token("audit/reader", AUDIENCE, 3600), "shop/g", (ErrorCode::None, None)),
     ] {
         let request = OffsetFetchRequestData::default()
             .with_group_id(KafkaString::from_static(group))
@@ -199,8 +199,10 @@ async fn only_static_tokens_see_the_offsets_of_other_namespaces() {
         let offset = fetched.topics.first().map(|topic| topic.partitions[0].committed_offset);
         assert_eq!((fetched.error_code, offset), (expected.0.into(), expected.1), "{group}");
     }
-    let code = connect(&cube, &scaler).await[0].commit(TOPIC, "shop/g", 0).await;
-    assert_eq!(code, i16::from(ErrorCode::InvalidGroupId));
+    // The token gets a group of its own with this name.
+    let mut scaler = connect(&cube, &scaler).await;
+    assert_eq!(scaler[0].commit(TOPIC, "shop/g", 0).await, 0);
+    assert_eq!((scaler[0].offset("shop/g").await, owner[0].offset("g").await), (Some(0), Some(7)));
 }
 
 /// Sends one request on a new connection, and returns all that comes back.

@@ -170,11 +170,11 @@ impl Peer {
             (Origin::Coordinator(_), request) if is_local(request) && !self.is_ready_leader(shard) => {
                 Err(Error::NotLeader(None).into())
             }
-            // Its client may have given up, and committed later offsets through another peer.
+            // Its client may have given up, and committed later offsets through another peer. A sender that still waits repeats it.
             (_, Request::Coordinate { is_read: false, .. })
                 if self.now.mono_ms < self.coordinated.backlog_until_ms =>
             {
-                Err(Error::OutcomeUnknown.into())
+                Err(if call.is_forwarded() { Error::NotLeader(None) } else { Error::Overloaded }.into())
             }
             _ => Ok(()),
         }

@@ -24,7 +24,7 @@ struct Client {
 }
 
 struct Group {
-    consumers: ConsumerGroup,
+    consumers: ModernGroup,
     clients: Vec<Client>,
     now: Duration,
     partitions: u16,
@@ -33,12 +33,7 @@ struct Group {
 impl Group {
     fn new(clients: usize, partitions: u16) -> Self {
         let clients = vec![Client::default(); clients];
-        Self {
-            consumers: ConsumerGroup::restore(0, BTreeMap::new()),
-            clients,
-            now: Duration::ZERO,
-            partitions,
-        }
+        Self { consumers: ModernGroup::restore(0, BTreeMap::new()), clients, now: Duration::ZERO, partitions }
     }
 
     /// Sends a heartbeat. After a lost response, some clients repeat everything, and others go on.
@@ -86,10 +81,8 @@ impl Group {
             let json = serde_json::to_vec(&member.stored()).unwrap();
             (id.clone(), ConsumerMember::restore(self.now, serde_json::from_slice(&json).unwrap()))
         };
-        self.consumers = ConsumerGroup::restore(
-            self.consumers.epoch,
-            self.consumers.members.iter().map(restored).collect(),
-        );
+        self.consumers =
+            ModernGroup::restore(self.consumers.epoch, self.consumers.members.iter().map(restored).collect());
     }
 
     fn check(&self) {
@@ -158,7 +151,7 @@ fn consumers_keep_their_partitions_under_another_coordinator() {
 
 #[test]
 fn an_instance_that_restarts_keeps_its_partitions() {
-    let mut group = ConsumerGroup::default();
+    let mut group = ModernGroup::default();
     let mut now = Duration::ZERO;
     let heartbeat = |epoch| Heartbeat {
         epoch,

@@ -9,7 +9,7 @@ use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupResult, MemberRef, decode};
-use hcube_coordinator::topics::GroupClient;
+use hcube_coordinator::topics::GroupCaller;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::{Meta, Topic};
@@ -197,7 +197,7 @@ impl SimKafkaGroup {
     ) {
         let Some((.., log)) = &self.known else { return };
         let call =
-            GroupCall { group: GroupId::parse("readers"), client: GroupClient::default(), member, request };
+            GroupCall { group: GroupId::parse("readers"), client: GroupCaller::default(), member, request };
         let id = sim.send_request(at, call.encode(log.clone(), 0), TIMEOUT_MS);
         self.sent.insert(id, (sent, sim.time_us + 1_000 * u64::from(TIMEOUT_MS) + 200_000));
     }

@@ -84,7 +84,7 @@ fn parse(
             host: context.client.to_string(),
             rack: request.rack_id.as_ref().map(ToString::to_string),
         },
-        identity: caller.group_client(&meta.access).identity,
+        identity: caller.group_caller(&meta.access).identity,
         names: request
             .subscribed_topic_names
             .as_ref()
