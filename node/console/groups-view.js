@@ -62,7 +62,7 @@ function row(group) {
     h("th", { scope: "row" }, h("a", { href: address([part, group.topic, group.group]) }, h("bdi", {}, group.name ?? group.group)), group.kind === "kafka" && h("small", {}, " Kafka")),
     h("td", { "data-label": "Topic" }, h("a", { href: address(["topics", group.topic]) }, group.topic)),
     h("td", { class: "number rate", "data-label": "Behind" }, sparkline(samplesOf(group).map(({ lag }) => lag)), h("span", {}, count(group.lag)),
-      !!group.without_commit && h("small", {}, ` ${count(group.without_commit)} without a commit`)),
+      !!group.without_commit && h("small", {}, ` (and ${count(group.without_commit)} without a commit)`)),
     h("td", { class: "number", "data-label": "Oldest waits" }, group.lag > 0 ? duration(group.lag_seconds) : "–"),
     h("td", { class: level, "data-label": "Caught up" }, text),
     h("td", { class: `number ${group.dead > 0 ? "warning" : ""}`, "data-label": "Dead" }, group.kind === "kafka" ? "–" : count(group.dead)));

@@ -161,6 +161,24 @@ test("dead messages are retried and groups rewound after a question", async () =
   await page.context().close();
 });
 
+test("a Kafka group has any name, and shows its partitions without a commit", async () => {
+  await hypercube.hcube("topic", "create", "orders", "--partitions", "2");
+  await hypercube.publish("orders", [0, 0, 1, 1, 1].map((partition) => ({ partition, value: "x" })));
+  await hypercube.commit("orders", `${HOSTILE}/..`, 1);
+  const { page, errors } = await openPage(browser);
+  await open(page, "#/topics");
+  await page.getByRole("row", { name: /^orders/ }).getByRole("link", { name: "1", exact: true }).click();
+  await page.getByText("3 without a commit").waitFor();
+  await page.getByRole("link", { name: `${HOSTILE}/..` }).click();
+  await page.getByText("no commit, 3 stored").waitFor();
+  await page.getByRole("button", { name: "Rewind" }).click();
+  await page.getByLabel("New position").selectOption("latest");
+  await page.getByRole("button", { name: "Move" }).click();
+  await page.getByText("The group is up to date").waitFor();
+  assert.deepEqual(errors, []);
+  await page.context().close();
+});
+
 test("1,000 messages a second leave the tab responsive", async () => {
   await hypercube.hcube("topic", "create", "fast", "--partitions", "4");
   const { page, errors } = await openPage(browser);
