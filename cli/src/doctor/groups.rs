@@ -41,7 +41,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
     for group in kafka_groups.iter().filter(|group| group.members == 0 && group.lag > 0) {
         // The command has the alias, which needs no quotes.
         let KafkaGroupDescription { topic, group: alias, lag, lag_seconds, .. } = group;
-        let group = one_line(group.group_id());
+        let group = one_line(group.label());
         if *lag_seconds < STANDSTILL_SECONDS {
             idle.push(format!("{group} of {topic} ({} behind)", message_count(*lag)));
         } else {

@@ -11,7 +11,7 @@ use hcube_core::topic::{Name, alias_of};
 use super::{about, show};
 
 /// What Kafka clients do not have in hcube.
-const ABSENT: &str = "it has committed offsets, but no leases, retries or dead messages";
+const ABSENT: &str = "it has no leases, retries or dead messages";
 
 /// A group of either kind, for commands that serve both.
 #[derive(Debug)]
@@ -46,7 +46,10 @@ impl<'g> AnyGroup<'g> {
             return kafka.await.map(Found::Kafka);
         }
         match own.await {
-            Err(error) if error.code() == Some(Code::UnknownGroup) => match kafka.await {
+            // With the prefix of its scope, the name may be too long for hcube's own groups.
+            Err(error) if matches!(error.code(), Some(Code::UnknownGroup | Code::InvalidName)) => match kafka
+                .await
+            {
                 // Peers of earlier versions do not know the request.
                 Err(other) if matches!(other.code(), Some(Code::UnknownGroup | Code::NotFound)) => Err(error),
                 result => result.map(Found::Kafka),
@@ -122,7 +125,7 @@ pub fn row(group: &KafkaGroupDescription) -> [String; 9] {
     }
     [
         group.topic.to_string(),
-        group.group_id().to_owned(),
+        group.label().to_owned(),
         grouped(group.lag),
         if group.lag == 0 { absent() } else { about(group.lag_seconds) },
         absent(),

@@ -2,6 +2,7 @@
 //!
 //! They have paths and types of their own, so that programs for [`crate::groups`] never receive one.
 
+use hcube_core::limits::NAME_BYTES_MAX;
 use hcube_core::topic::{Name, alias_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,6 +63,12 @@ impl KafkaGroupDescription {
     #[must_use]
     pub fn group_id(&self) -> &str {
         self.name.as_deref().unwrap_or(self.group.as_str())
+    }
+
+    /// The `group.id`, or its alias if it is longer than a name may be. For lists and labels.
+    #[must_use]
+    pub fn label(&self) -> &str {
+        Some(self.group_id()).filter(|id| id.len() <= NAME_BYTES_MAX).unwrap_or(self.group.as_str())
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
+use hcube_core::meta::Meta;
 use hcube_core::record::Record;
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,14 @@ pub(crate) fn member_bytes(texts: usize) -> usize {
 }
 
 impl StoredMember {
+    /// The topics that it has subscribed to by name.
+    pub fn topics(&self, meta: &Meta) -> Vec<String> {
+        match self {
+            Self::Classic(member) => member.subscription(meta).unwrap_or_default().0,
+            Self::Consumer(member) => member.subscription.names.clone(),
+        }
+    }
+
     pub fn bytes(&self, id: &str) -> usize {
         let member = match self {
             Self::Classic(member) => return member_bytes(id.len() + member.bytes()),

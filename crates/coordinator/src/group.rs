@@ -208,7 +208,7 @@ impl CoordinatedGroup {
             return Err(GroupError::UnknownMember);
         }
         let (topics, _) = member.subscription(meta).filter(|_| kind == CONSUMERS).unwrap_or_default();
-        client.check(meta, named(meta, &topics))?;
+        self.check_rights(context, topics)?;
         self.check_size(context, previous.as_ref().unwrap_or(id), id.len() + kind.len() + member.bytes())?;
         member.session = member.session.clamp(SESSION_MIN, SESSION_MAX);
         member.rebalance = member.rebalance.max(SESSION_MIN);
@@ -271,10 +271,7 @@ impl CoordinatedGroup {
             Some(_) if !member.id.is_empty() => return Err(GroupError::FencedInstance),
             other => other.unwrap_or_else(|| member.id.clone()),
         };
-        let topics = match self.member(&id).ok_or(GroupError::UnknownMember)? {
-            StoredMember::Classic(member) => member.subscription(context.meta).unwrap_or_default().0,
-            StoredMember::Consumer(member) => member.subscription.names,
-        };
+        let topics = self.member(&id).ok_or(GroupError::UnknownMember)?.topics(context.meta);
         context.client.check(context.meta, named(context.meta, &topics))?;
         match &mut self.members {
             Members::Classic(group) => group.remove(context.now, &id),
@@ -288,7 +285,7 @@ impl CoordinatedGroup {
         let is_joining = heartbeat.epoch == JOINING;
         let previous = self.other_instance(context.member).filter(|_| is_joining);
         if is_joining || heartbeat.names.is_some() || heartbeat.pattern.is_some() {
-            client.check(meta, [])?;
+            self.check_rights(context, Vec::new())?;
             let info = &heartbeat.info;
             let texts = heartbeat.names.iter().flatten().chain([id, &info.client]);
             let texts = texts.chain([&heartbeat.pattern, &info.instance, &info.rack].into_iter().flatten());
@@ -312,6 +309,17 @@ impl CoordinatedGroup {
             self.members = Members::Classic(classic);
         }
         result.map(GroupResponse::Heartbeat)
+    }
+
+    /// Checks the right to a member's topics. A new one also needs it for those of the others, whose partitions it can change.
+    fn check_rights(&self, context: &GroupContext<'_>, mut topics: Vec<String>) -> Result<(), GroupError> {
+        let &GroupContext { meta, client, member, .. } = context;
+        if client.identity.is_some() && self.member(&member.id).is_none() {
+            let others: BTreeSet<_> =
+                self.stored.members.values().flat_map(|other| other.topics(meta)).collect();
+            topics.extend(others);
+        }
+        client.check(meta, named(meta, &topics))
     }
 
     /// Checks that there is room for a member of this size, which replaces the one with this ID.

@@ -58,7 +58,7 @@ impl KafkaGroupMetrics {
                 .iter()
                 .filter_map(|partition| partition.position)
                 .fold(0, u64::saturating_add);
-            let labels = KafkaGroupLabels { group: group.group_id().to_owned(), topic: group.topic.into() };
+            let labels = KafkaGroupLabels { group: group.label().to_owned(), topic: group.topic.into() };
             let values = [group.lag, group.lag_seconds, group.members.into(), position, group.without_commit];
             for (gauge, value) in all.into_iter().zip(values) {
                 gauge.get_or_create(&labels).set(i64::try_from(value).unwrap_or(i64::MAX));

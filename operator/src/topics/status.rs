@@ -3,7 +3,6 @@
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::topics::{Partition, TopicDescription};
-use hcube_core::limits::NAME_BYTES_MAX;
 use hcube_crd::HypercubeTopicStatus;
 use hcube_crd::topic::{PartitionPlacement, TopicGroupStatus, TopicKafkaGroupStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -65,11 +64,7 @@ fn kafka_group_status(
     live: &KafkaGroupDescription,
     before: &[TopicKafkaGroupStatus],
 ) -> TopicKafkaGroupStatus {
-    // The status has to stay small, so a very long name is replaced by its alias.
-    let name = Some(live.group_id())
-        .filter(|name| name.len() <= NAME_BYTES_MAX)
-        .unwrap_or(live.group.as_str())
-        .to_owned();
+    let name = live.label().to_owned();
     let shown = before.iter().find(|group| group.name == name).map(|group| group.lag_seconds);
     let (members, lag, lag_seconds) = (live.members, live.lag, shown_age(live.lag_seconds, shown));
     TopicKafkaGroupStatus { name, members, lag, lag_seconds }

@@ -36,7 +36,7 @@ impl Group {
         Self { consumers: ModernGroup::restore(0, BTreeMap::new()), clients, now: Duration::ZERO, partitions }
     }
 
-    /// Sends a heartbeat. After a lost response, some clients repeat everything, and others go on.
+    /// Sends a heartbeat. After a lost response, some clients repeat everything. All acknowledge an assignment.
     fn beat(&mut self, number: usize, is_received: bool) -> Result<(), GroupError> {
         let client = &mut self.clients[number];
         let is_full = client.epoch == JOINING
@@ -70,6 +70,7 @@ impl Group {
                 client.epoch = result.epoch;
                 if let Some(assignment) = result.assignment {
                     client.owned = assignment;
+                    client.reported = None;
                 }
                 Ok(())
             }

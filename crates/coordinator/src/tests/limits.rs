@@ -27,6 +27,11 @@ fn changing_a_group_needs_the_right_to_its_topics() {
     for (verb, topics) in [(Verb::Publish, "*"), (Verb::Subscribe, "other")] {
         peer.use_token(verb, topics);
         assert_eq!(peer.join("b", true, peer.classic(&[])), Err(GroupError::Forbidden));
+        let without_topics =
+            ClassicMember { protocols: vec![("range".into(), OpaqueBytes::default())], ..peer.classic(&[]) };
+        assert_eq!(peer.join("b", true, without_topics), Err(GroupError::Forbidden));
+        let heartbeat = GroupRequest::ConsumerHeartbeat(crate::consumer::Heartbeat::default());
+        assert_eq!(peer.call(member("b", 0), heartbeat), Err(GroupError::Forbidden));
         assert_eq!(
             peer.call(MemberRef::default(), leave()),
             Ok(GroupResponse::Left(vec![Err(GroupError::Forbidden)]))
