@@ -92,10 +92,6 @@ const TABLES: [FigureTable; 5] = [
         name: "Java",
         columns: &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")],
         rows: &[
-            ("W11 a producer and one topic, messages/s", "w11"),
-            ("W11 latency, p99 in ms", "w11-p99"),
-            ("W11 a producer and 100 topics, messages/s", "w11-many"),
-            ("W11 latency, p99 in ms", "w11-many-p99"),
             ("W12 200 consumers commit after each message, commits/s", "w12"),
         ],
         figure: median,
