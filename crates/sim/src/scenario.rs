@@ -240,7 +240,7 @@ impl Run {
         }
     }
 
-    /// Checks that the Kafka group settles, and that it continues unchanged after the crash of its coordinator.
+    /// Checks that the Kafka group settles, and that it survives a crash or a pause of its coordinator.
     fn check_kafka_group(&mut self) {
         self.settle_kafka_group(true);
         let shard = self.clients.shard(&kafka_groups_topic(), 0);
@@ -248,16 +248,33 @@ impl Run {
             self.sim.machines[*at].peer().and_then(|peer| peer.role(shard)).is_some_and(|role| role.leads)
         };
         let leader = self.sim.running_members().into_iter().find(leads);
-        let crashed = leader.filter(|_| once_in(&mut self.sim.streams.groups, 4));
-        if let Some(at) = crashed {
-            self.sim.crash(at);
-            self.settle_kafka_group(false);
+        let failing = leader.filter(|_| once_in(&mut self.sim.streams.groups, 3));
+        match failing {
+            Some(at) if once_in(&mut self.sim.streams.groups, 3) => self.pause_coordinator(at),
+            Some(at) => {
+                self.sim.crash(at);
+                self.settle_kafka_group(false);
+            }
+            None => {}
         }
         let targets = self.sim.running_members();
         self.clients.kafka_group.stop(&mut self.sim, &targets);
-        if crashed.is_some() {
+        if failing.is_some() {
             self.heal();
         }
+    }
+
+    /// Pauses the coordinator while its successor acknowledges offsets. Then it reads them, before it has learned of its successor.
+    fn pause_coordinator(&mut self, at: usize) {
+        self.sim.machines[at].paused = true;
+        let others: Vec<_> = self.sim.running_members().into_iter().filter(|other| *other != at).collect();
+        for _ in 0..40 {
+            self.clients.kafka_group.run(&mut self.sim, &others, false);
+            self.run_for(100_000);
+        }
+        self.sim.machines[at].paused = false;
+        self.clients.kafka_group.read_offsets(&mut self.sim, at);
+        self.run_for(500_000);
     }
 
     fn settle_kafka_group(&mut self, may_change: bool) {

@@ -91,9 +91,7 @@ const TABLES: [FigureTable; 5] = [
     FigureTable {
         name: "Java",
         columns: &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")],
-        rows: &[
-            ("W12 200 consumers commit after each message, commits/s", "w12"),
-        ],
+        rows: &[("W12 200 consumers commit after each message, commits/s", "w12")],
         figure: median,
     },
     FigureTable {

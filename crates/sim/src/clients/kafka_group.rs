@@ -142,11 +142,15 @@ impl SimKafkaGroup {
         }
         // Several at once, because a read at a replaced leader takes long.
         if let Some(at) = pick(&mut sim.streams.groups, targets) {
-            let newest =
-                self.acknowledged.iter().filter_map(|(partition, all)| Some((*partition, *all.last()?)));
-            let sent = SentRequest::Offsets(newest.collect());
-            self.send(sim, at, MemberRef::default(), GroupRequest::Offsets(None), sent);
+            self.read_offsets(sim, at);
         }
+    }
+
+    /// Asks a machine for the offsets. The response must have those that are acknowledged now.
+    pub fn read_offsets(&mut self, sim: &mut Simulation, at: usize) {
+        let newest = self.acknowledged.iter().filter_map(|(partition, all)| Some((*partition, *all.last()?)));
+        let sent = SentRequest::Offsets(newest.collect());
+        self.send(sim, at, MemberRef::default(), GroupRequest::Offsets(None), sent);
     }
 
     fn run_consumer(&mut self, sim: &mut Simulation, targets: &[usize], number: usize, has_faults: bool) {
