@@ -1,14 +1,14 @@
 //! `hcube backup`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
 use hcube_api::Code;
 use hcube_api::groups::GroupDescription;
-use hcube_api::topics::{MessageBytes, TopicDescription};
+use hcube_api::topics::{TopicDescription, TopicDetails};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
-use hcube_cli_common::output::{Output, grouped, message_count};
+use hcube_cli_common::output::{Output, counted, message_count};
 use hcube_cli_common::signals;
 use hcube_client::{Client, Error, Name};
 use hcube_core::access::TopicPattern;
@@ -19,20 +19,21 @@ use tokio::task::yield_now;
 
 use crate::args::BackupArgs;
 use crate::pull;
-use crate::topic::snapshot::{self, SnapshotReader};
+use crate::transfer::ReadPartition;
+use crate::transfer::groups::{KafkaGroups, report_dead, some_names};
+use crate::transfer::snapshot::{self, Overtaken, SnapshotReader};
 
 mod files;
 pub mod restore;
 
-use files::{BackupWriter, FileWriter, Manifest, PartitionBackup, TopicBackup};
+use files::{BackupWriter, FileWriter, Manifest, TopicBackup};
 
 /// How often a topic is read again because retention deleted messages that had not been read yet.
 const ATTEMPTS: u32 = 3;
 
 /// What a topic had when the backup began.
 struct Snapshot {
-    topic: TopicDescription,
-    max_message_bytes: Option<MessageBytes>,
+    details: TopicDetails,
     groups: Vec<GroupDescription>,
 }
 
@@ -45,6 +46,7 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
         return Err(ExitError::not_found("there is no such topic; see `hcube topic list`").into());
     }
     let client = connection.patient_client()?;
+    let kafka = KafkaGroups::read(&client, None).await?;
     let mut snapshots = Vec::new();
     for name in names {
         match take_snapshot(&client, &name).await {
@@ -52,9 +54,9 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
             snapshot => snapshots.push(snapshot?),
         }
     }
-    let mut backup = Backup { client, topics, files: BackupWriter::create(&directory)?, output };
-    let bar =
-        output.progress_bar(snapshots.iter().map(|snapshot| snapshot.topic.messages()).sum(), "messages");
+    let mut backup = Backup { client, topics, kafka, files: BackupWriter::create(&directory)?, output };
+    let bar = output
+        .progress_bar(snapshots.iter().map(|snapshot| snapshot.details.topic.messages()).sum(), "messages");
     let written = tokio::select! {
         written = backup.write(snapshots, &bar) => written,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
@@ -66,14 +68,19 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
         Ok(manifest) => manifest,
         Err(error) => return Err(remove(&directory, error)),
     };
+    if !backup.kafka.is_complete {
+        output.info(
+            "not kept, because the peers have an earlier version: the times of Kafka producers, the texts of commits, and the \
+             settings of Kafka beside retention",
+        );
+    }
     report(&manifest, &directory, output)
 }
 
 /// Describes the groups before the topic, so that no position is after the end.
 async fn take_snapshot(client: &Client, name: &Name) -> anyhow::Result<Snapshot> {
     let groups = client.groups(name).await?;
-    let details = snapshot::details(client, name).await?;
-    Ok(Snapshot { topic: details.topic, max_message_bytes: details.max_message_bytes, groups })
+    Ok(Snapshot { details: snapshot::details(client, name).await?, groups })
 }
 
 /// Whether a topic was deleted meanwhile that the user did not name.
@@ -93,22 +100,9 @@ fn remove(directory: &Path, error: anyhow::Error) -> anyhow::Error {
 }
 
 fn report(manifest: &Manifest, directory: &Path, output: &Output) -> anyhow::Result<()> {
-    for topic in &manifest.topics {
-        for group in topic.groups.iter().filter(|group| group.lag.dead > 0) {
-            let (topic, group, dead) = (&topic.name, &group.group, message_count(group.lag.dead));
-            output.info(format_args!(
-                "{group} of {topic} has {dead} in its list of dead ones, which a backup does not include; see `hcube group \
-                 dead {topic} {group}`"
-            ));
-        }
-    }
+    report_losses(manifest, output);
     let (topics, messages) = (manifest.topics.len(), manifest.messages);
-    output.info(format_args!(
-        "{} in {} saved in {}",
-        message_count(messages),
-        topic_count(topics),
-        directory.display()
-    ));
+    output.info(format_args!("{} saved in {}", content_text(manifest), directory.display()));
     if output.is_json() {
         output.json(&json!({ "directory": directory, "topics": topics, "messages": messages }))
     } else {
@@ -116,13 +110,47 @@ fn report(manifest: &Manifest, directory: &Path, output: &Output) -> anyhow::Res
     }
 }
 
-fn topic_count(count: usize) -> String {
-    if count == 1 { "1 topic".into() } else { format!("{} topics", grouped(count as u64)) }
+/// Names what a restore cannot bring back.
+fn report_losses(Manifest { topics, messages, .. }: &Manifest, output: &Output) {
+    topics.iter().for_each(|topic| report_dead(&topic.groups, output));
+    let names = |is_touched: fn(&TopicBackup) -> bool| {
+        let touched: Vec<&str> =
+            topics.iter().filter(|topic| is_touched(topic)).map(|topic| topic.name.as_str()).collect();
+        (!touched.is_empty()).then(|| some_names(&touched))
+    };
+    if let Some(names) = names(|topic| topic.partitions.iter().any(|read| read.first_offset > 0)) {
+        output.info(format_args!(
+            "not kept: the offsets of {names}, which begin at 0 after a restore; consumer groups follow"
+        ));
+    }
+    if let Some(names) = names(|topic| topic.read_replicas > 0) {
+        output.info(format_args!("not kept: the read replicas of {names}"));
+    }
+    if *messages > 0 {
+        output.info(
+            "not kept: the time at which hcube received a message. Kafka clients get its original time, as CreateTime; retention \
+             and other clients go by that of the restore",
+        );
+    }
+    output.info("not kept: tokens, rights, registered publishers and the settings of the hypercube");
+}
+
+/// Counts the messages, topics and groups.
+fn content_text(Manifest { topics, messages, .. }: &Manifest) -> String {
+    let own: usize = topics.iter().map(|topic| topic.groups.len()).sum();
+    let kafka: BTreeSet<&str> =
+        topics.iter().flat_map(|topic| &topic.kafka_groups).map(|group| &*group.name).collect();
+    let groups = match own + kafka.len() {
+        0 => String::new(),
+        groups => format!(" with {}", counted(groups as u64, "consumer group")),
+    };
+    format!("{} in {}{groups}", message_count(*messages), counted(topics.len() as u64, "topic"))
 }
 
 struct Backup<'o> {
     client: Client,
     topics: Vec<TopicPattern>,
+    kafka: KafkaGroups,
     files: BackupWriter,
     output: &'o Output,
 }
@@ -135,15 +163,15 @@ impl Backup<'_> {
     ) -> anyhow::Result<Vec<TopicBackup>> {
         let mut written = Vec::new();
         for (index, mut snapshot) in snapshots.into_iter().enumerate() {
-            let name = snapshot.topic.name.clone();
+            let name = snapshot.details.topic.name.clone();
             bar.set_message(name.to_string());
             let file_name = files::file_name(&name, index);
             let mut attempt = 1;
             let partitions = loop {
                 let mut file = self.files.begin(&file_name)?;
                 let begun = bar.position();
-                match self.write_messages(&snapshot.topic, &mut file, bar).await {
-                    Ok(Some(partitions)) => {
+                match self.write_messages(&snapshot.details, &mut file, bar).await {
+                    Ok(partitions) => {
                         self.files.add(file)?;
                         break Some(partitions);
                     }
@@ -154,8 +182,7 @@ impl Backup<'_> {
                         self.files.discard(file)?;
                         break None;
                     }
-                    Ok(None) if attempt < ATTEMPTS => {}
-                    Ok(None) => bail!("{name}: retention deletes messages faster than they are read"),
+                    Err(error) if error.is::<Overtaken>() && attempt < ATTEMPTS => {}
                     Err(error) => return Err(error.context(format!("cannot read {name}"))),
                 }
                 attempt += 1;
@@ -163,17 +190,17 @@ impl Backup<'_> {
                 snapshot = take_snapshot(&self.client, &name).await?;
             };
             let Some(partitions) = partitions else { continue };
-            let Snapshot {
-                topic: TopicDescription { name, owner, retention, read_replicas, .. },
-                max_message_bytes,
-                groups,
-            } = snapshot;
+            let Snapshot { details: TopicDetails { topic, max_message_bytes, settings, .. }, groups } =
+                snapshot;
+            let TopicDescription { owner, retention, read_replicas, .. } = topic;
             written.push(TopicBackup {
+                kafka_groups: self.kafka.take(&name),
                 name,
                 file: file_name,
                 owner,
                 retention,
                 max_message_bytes,
+                settings,
                 read_replicas,
                 partitions,
                 groups,
@@ -182,49 +209,26 @@ impl Backup<'_> {
         Ok(written)
     }
 
-    /// Writes the messages of a topic. Returns `None` if retention deleted some that had not been read yet.
     async fn write_messages(
-        &self,
-        topic: &TopicDescription,
+        &mut self,
+        topic: &TopicDetails,
         file: &mut FileWriter,
         bar: &ProgressBar,
-    ) -> anyhow::Result<Option<Vec<PartitionBackup>>> {
-        let mut partitions: Vec<PartitionBackup> = topic
-            .partitions
-            .iter()
-            .map(|partition| {
-                let first_offset = partition.high_watermark.unwrap_or(0);
-                PartitionBackup { partition: partition.partition, first_offset, messages: 0 }
-            })
-            .collect();
-        let mut stored = SnapshotReader::new(&self.client, topic).await?;
+    ) -> anyhow::Result<Vec<ReadPartition>> {
+        let mut stored = SnapshotReader::new(&self.client, topic);
         let mut lines = Vec::new();
         loop {
-            let messages = match stored.next_chunk().await {
-                Err(error) if error.code() == Some(Code::OffsetOutOfRange) => return Ok(None),
-                messages => messages?,
-            };
+            let messages = stored.next_chunk().await?;
             if messages.is_empty() {
-                break;
+                self.kafka.is_complete &= stored.has_times;
+                return Ok(stored.partitions());
             }
             lines.clear();
-            for message in &messages {
-                let partition = partitions.get_mut(usize::from(message.partition));
-                let partition =
-                    partition.with_context(|| format!("unknown partition {}", message.partition))?;
-                if partition.messages == 0 {
-                    partition.first_offset = message.offset;
-                }
-                partition.messages += 1;
-                serde_json::to_writer(&mut lines, message)?;
-                lines.push(b'\n');
-            }
+            messages.iter().try_for_each(|message| message.write_line(&mut lines))?;
             file.write(&lines)?;
             bar.inc(messages.len() as u64);
             // Let the command notice an interrupt, even if the next messages are there already.
             yield_now().await;
         }
-        let is_complete = stored.is_complete();
-        Ok(is_complete.then_some(partitions))
     }
 }

@@ -19,7 +19,7 @@ pub mod kafka;
 use kafka::{AnyGroup, own_only};
 
 /// How long the list waits for the groups of Kafka clients.
-const KAFKA_TIMEOUT: Duration = Duration::from_secs(5);
+const KAFKA_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum length of a dead message's value in the table.
 const VALUE_CHARS: usize = 40;
 
@@ -29,7 +29,13 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
         GroupCommand::List { topic } => {
             let topics = match &topic {
                 Some(topic) => vec![topic.clone()],
-                None => client.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
+                None => client
+                    .list_topics()
+                    .await?
+                    .into_iter()
+                    .filter(|topic| topic.groups > 0)
+                    .map(|topic| topic.name)
+                    .collect(),
             };
             let mut groups = Vec::new();
             for topic in topics {
@@ -43,7 +49,10 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
                     Vec::new()
                 }
                 Err(_) => {
-                    output.info("without the groups of Kafka clients: their coordinators do not respond");
+                    output.info(format_args!(
+                        "without the groups of Kafka clients: no response within {} s; look for a cause with `hcube doctor`",
+                        KAFKA_TIMEOUT.as_secs()
+                    ));
                     Vec::new()
                 }
             };

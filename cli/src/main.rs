@@ -46,6 +46,7 @@ mod top;
 #[path = "top_absent.rs"]
 mod top;
 mod topic;
+mod transfer;
 mod work;
 
 use args::local::NodeCli;

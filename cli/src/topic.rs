@@ -25,8 +25,6 @@ use crate::k8s::PortForward;
 use crate::pull;
 
 pub mod copy;
-pub mod size_limit;
-pub mod snapshot;
 
 /// A topic in the JSON output of `hcube topic list`.
 #[derive(Debug, Serialize)]
@@ -49,12 +47,19 @@ pub async fn run(
     forward: Option<&PortForward>,
     output: &Output,
 ) -> anyhow::Result<()> {
-    if let TopicCommand::Copy { topic, to, append } = &command {
-        return copy::run(topic, to, *append, connection, output).await;
+    if let TopicCommand::Copy(args) = &command {
+        return copy::run(args, connection, output).await;
     }
     let client = connection.client()?;
     match command {
-        TopicCommand::Create { topic, partitions, retention_age, retention_bytes, max_message_bytes } => {
+        TopicCommand::Create {
+            topic,
+            partitions,
+            retention_age,
+            retention_bytes,
+            max_message_bytes,
+            config,
+        } => {
             let retention = RetentionPolicy {
                 age_ms: retention_age.and_then(Bound::to_option),
                 bytes: retention_bytes.and_then(Bound::to_option),
@@ -62,15 +67,16 @@ pub async fn run(
             let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
             let mut new = NewTopic::from(settings.clone());
             new.max_message_bytes = max_message_bytes;
+            new.settings = config.into_iter().collect();
             let created = match client.create_topic_with(&topic, &new).await {
                 Err(error) if error.code() == Some(Code::TopicExists) => {
                     let existing = client.describe_topic(&topic).await?;
-                    if (existing.partitions.len(), existing.retention) == (partitions.get().into(), retention)
-                    {
-                        let next_step =
-                            format!("to change that, use `hcube topic alter {topic} --max-message-bytes`");
-                        return Err(anyhow::Error::new(error)
-                            .context(format!("{topic} has another size limit; {next_step}")));
+                    let has_retention = existing.retention == retention || !new.settings.is_empty();
+                    if existing.partitions.len() == usize::from(partitions.get()) && has_retention {
+                        let next_step = format!(
+                            "{topic} has other settings; to change them, use `hcube topic alter {topic}`"
+                        );
+                        return Err(anyhow::Error::new(error).context(next_step));
                     }
                     return Err(anyhow::Error::new(error).context(difference(&existing, &settings)));
                 }
@@ -81,12 +87,15 @@ pub async fn run(
             if output.is_json() {
                 let mut details = TopicDetails::from(created.topic);
                 details.max_message_bytes = max_message_bytes;
+                if !new.settings.is_empty() {
+                    details = client.topic_details(&topic).await?;
+                }
                 return output.json(&details);
             }
             // The response to a creation may come before the leaders are known.
             output.table(&describe(&client.describe_topic(&topic).await?))
         }
-        TopicCommand::Copy { .. } => unreachable!("handled above"),
+        TopicCommand::Copy(_) => unreachable!("handled above"),
         TopicCommand::List => output.document(&count_messages(&client).await?, list),
         TopicCommand::Describe { topic } => {
             let details = client.topic_details(&topic).await?;
@@ -95,7 +104,7 @@ pub async fn run(
                 output.info(format_args!(
                     "{name} ({id}), {}{}",
                     retention_text(*retention),
-                    size_text(&details)
+                    others_text(&details)
                 ));
             }
             output.document(&details, |details| describe(&details.topic))
@@ -105,25 +114,25 @@ pub async fn run(
             retention_age,
             retention_bytes,
             max_message_bytes,
+            config,
+            delete_config,
             partitions,
             read_replicas,
             wait,
             admin,
         } => {
-            if retention_age.is_some()
-                || retention_bytes.is_some()
-                || partitions.is_some()
-                || max_message_bytes.is_some()
-            {
-                let retention = PatchRetention {
-                    age_ms: retention_age.map(Bound::to_option),
-                    bytes: retention_bytes.map(Bound::to_option),
-                };
-                let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
-                patch.max_message_bytes = max_message_bytes.map(Some);
+            let retention = PatchRetention {
+                age_ms: retention_age.map(Bound::to_option),
+                bytes: retention_bytes.map(Bound::to_option),
+            };
+            let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
+            patch.max_message_bytes = max_message_bytes.map(Some);
+            patch.settings.extend(delete_config.into_iter().map(|name| (name, None)));
+            patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
+            if patch != TopicPatch::default() {
                 let altered = client.alter_topic_with(&topic, &patch).await?;
                 let settings = settings_text(altered.topic.partitions.len(), altered.topic.retention);
-                output.info(format_args!("{topic}: {settings}{}", size_text(&altered)));
+                output.info(format_args!("{topic}: {settings}{}", others_text(&altered)));
             }
             if let Some(count) = read_replicas {
                 let administration = Administration::find(&admin, connection, forward).await?;
@@ -192,11 +201,11 @@ fn difference(existing: &TopicDescription, requested: &CreateTopic) -> String {
     format!("{name} has {existing}, not {requested}{next_step}")
 }
 
-/// The end of a list of settings, if the topic has a size limit of its own.
-fn size_text(details: &TopicDetails) -> String {
-    let text =
+/// The end of a list of settings: all beside partitions and retention.
+fn others_text(details: &TopicDetails) -> String {
+    let size =
         details.max_message_bytes.map(|bytes| format!(", messages up to {} bytes", grouped(bytes.into())));
-    text.unwrap_or_default()
+    size.into_iter().chain(details.settings.iter().map(|(name, value)| format!(", {name}={value}"))).collect()
 }
 
 fn settings_text(partitions: usize, retention: RetentionPolicy) -> String {

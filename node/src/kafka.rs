@@ -24,7 +24,6 @@ mod produce;
 mod request;
 mod sasl;
 mod settings;
-mod topic_settings;
 mod topics;
 mod validate;
 

@@ -12,6 +12,7 @@ pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod feed;
 pub(crate) mod groups;
+pub(crate) mod kafka_commits;
 pub(crate) mod kafka_groups;
 pub(crate) mod kafka_lag;
 pub(crate) mod limits;
@@ -27,6 +28,7 @@ pub(crate) mod shared_hosts;
 pub(crate) mod subscription;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod topic_settings;
 pub(crate) mod topics;
 pub(crate) mod whole_view;
 

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test; clippy only excuses functions marked as such")]
 
+#[path = "kafka_clients/backups.rs"]
+mod backups;
+
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::Path;
@@ -168,7 +171,9 @@ fn people_see_reset_and_delete_the_groups_of_kafka_clients() {
     assert_eq!(run(consumer(&["-c", "1"])).ok().lines().count(), 1);
     // As in Kafka's tools, the lag is that of the partitions with a committed offset: here one of them.
     let first = cluster.get(0, "/v1/kafka-groups").expect(200).json();
-    let lag = first["groups"][0]["partitions"][0]["high_watermark"].as_u64().unwrap() - 1;
+    let mut partitions = first["groups"][0]["partitions"].as_array().unwrap().iter();
+    let read = partitions.find(|partition| partition["position"] == 1).expect("a partition with a commit");
+    let lag = read["high_watermark"].as_u64().unwrap() - 1;
     for vertex in cluster.vertices() {
         let groups = cluster.get(vertex, "/v1/kafka-groups").expect(200).json();
         let group = &groups["groups"][0];
@@ -203,30 +208,6 @@ fn people_see_reset_and_delete_the_groups_of_kafka_clients() {
     eventually("the session times out", seconds(30), || (members()["members"] == 0).then_some(()));
     let _ = cluster.hcube(&["group", "delete", "t", "billing"]).ok();
     let _ = cluster.get(2, "/v1/topics/t/kafka-groups/billing").expect_problem(404, "unknown-group");
-}
-
-#[test]
-fn null_values_stay_null_in_a_backup() {
-    let cluster = LocalCluster::up(1);
-    // With -Z, kcat sends an empty value as null.
-    publish(kcat(&cluster, 0, &["-t", "t", "-K", ":", "-Z"]), "deleted:\n");
-    publish(kcat(&cluster, 0, &["-t", "t", "-K", ":"]), "empty:\n");
-    let read = || {
-        let read =
-            run(kcat(&cluster, 0, &["-C", "-t", "t", "-o", "beginning", "-e", "-q", "-J"])).json_lines();
-        read.iter().map(|message| message["payload"].clone()).collect::<Vec<_>>()
-    };
-    assert_eq!(read(), [json!(null), json!("")]);
-    let messages = cluster.hcube(&["pull", "t", "-o", "json"]).json_lines();
-    let header = json!({"hcube-null-value": "true"});
-    assert_eq!((&messages[0]["value"], &messages[0]["headers"]), (&"".into(), &header));
-    assert_eq!((&messages[1]["value"], &messages[1]["headers"]), (&"".into(), &json!({})));
-    let backup = tempfile::tempdir().unwrap();
-    let directory = backup.path().join("backup").display().to_string();
-    let _ = cluster.hcube(&["backup", &directory]).ok();
-    let _ = cluster.hcube(&["topic", "delete", "t", "--yes"]).ok();
-    let _ = cluster.hcube(&["restore", &directory]).ok();
-    assert_eq!(read(), [json!(null), json!("")]);
 }
 
 /// Changes a setting, resets it, and tries an invalid value. Prints the value after each step.

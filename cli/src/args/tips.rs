@@ -28,7 +28,7 @@ const TIPS: &[(&str, &str, &str)] = &[
     ("hcube topic", "consume subscribe sub read pull view", "use `hcube subscribe TOPIC`"),
     ("hcube topic", "produce publish pub", "use `hcube publish TOPIC`"),
     ("hcube topic", "add-partitions", "use `hcube topic alter TOPIC --partitions 8`, with the new total"),
-    ("hcube topic", "alter-config", "use `hcube topic alter TOPIC --retention-age 7d`"),
+    ("hcube topic", "alter-config", "use `hcube topic alter TOPIC --config NAME=VALUE`"),
     ("hcube topic", "trim trim-prefix", "use `hcube topic purge TOPIC --before POSITION`"),
     ("hcube|hcube topic", "rename mv", RENAME),
     ("hcube|hcube topic", "search grep find", "use `hcube pull TOPIC | grep TEXT`"),
@@ -95,11 +95,6 @@ const TIPS: &[(&str, &str, &str)] = &[
         "-r --replicas --replication --replication-factor",
         "all topics have the same number of replicas: see `hcube cluster set --replication 5`",
     ),
-    (
-        "hcube topic create|hcube topic alter",
-        "-c --config --topic-config --set",
-        "use --retention-age 7d or --retention-bytes 10GiB",
-    ),
     ("hcube topic alter", "--name", RENAME),
     ("hcube topic purge", "--keep", "use --before -100 to keep the last hundred messages"),
     ("hcube topic purge", "--all", "all messages are deleted, unless --before is given"),
@@ -122,8 +117,7 @@ const TIPS: &[(&str, &str, &str)] = &[
 ];
 
 /// Topics have no other name.
-const RENAME: &str = "use `hcube topic copy FROM TO`, then `hcube topic delete FROM`; the copy has new times and no consumer \
-                      groups";
+const RENAME: &str = "stop its clients, and use `hcube topic copy FROM TO`, then `hcube topic delete FROM`";
 /// The commands that print messages.
 const READ: &str = "hcube pull|hcube subscribe";
 /// The arguments with rights.

@@ -1,6 +1,6 @@
 //! Arguments of `hcube topic`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use hcube_api::topics::{MessageBytes, Partitions};
 use hcube_cli_common::units::{self, Bound};
 use hcube_core::access::TopicPattern;
@@ -37,6 +37,9 @@ pub enum TopicCommand {
         /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB [default: 1MiB]
         #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes)]
         max_message_bytes: Option<MessageBytes>,
+        /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
+        #[arg(short, long, aliases = ["topic-config", "set"], value_name = "NAME=VALUE", value_parser = parse_setting)]
+        config: Vec<(String, String)>,
     },
     /// List all topics with their number of messages
     #[command(visible_alias = "ls")]
@@ -47,7 +50,7 @@ pub enum TopicCommand {
         /// Topic
         topic: Name,
     },
-    /// Change the retention, the size limit of messages or the number of read replicas of a topic, or add partitions
+    /// Change the retention, other settings or the number of read replicas of a topic, or add partitions
     #[command(
         aliases = ["edit", "update", "set"],
         group = clap::ArgGroup::new("change").required(true).multiple(true)
@@ -76,6 +79,12 @@ pub enum TopicCommand {
         /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB
         #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes, group = "change")]
         max_message_bytes: Option<MessageBytes>,
+        /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
+        #[arg(short, long, aliases = ["topic-config", "set", "add-config"], value_name = "NAME=VALUE", value_parser = parse_setting, group = "change")]
+        config: Vec<(String, String)>,
+        /// Restore the default of such a setting; may be repeated
+        #[arg(long, aliases = ["delete", "unset"], value_name = "NAME", value_delimiter = ',', group = "change")]
+        delete_config: Vec<String>,
         /// New number of partitions, higher than before; many keys are assigned to another partition from then on
         #[arg(short, long, value_name = "P", value_parser = parse_partitions, group = "change")]
         partitions: Option<Partitions>,
@@ -101,21 +110,12 @@ pub enum TopicCommand {
         #[arg(long, value_name = "P")]
         partition: Option<u16>,
     },
-    /// Copy all messages of a topic to another one, with their keys and headers
+    /// Copy a topic with its messages, settings and consumer groups
     ///
-    /// The new messages have the time of the copy, and consumer groups are not copied. If both topics have the same number
-    /// of partitions, each message stays in its partition.
+    /// Kafka clients get the original time of each message. Retention and other clients go by the time of the copy. If both topics
+    /// have the same number of partitions, each message stays in its partition, and groups continue with the same message.
     #[command(alias = "cp")]
-    Copy {
-        /// Topic to read; it does not change
-        #[arg(value_name = "FROM")]
-        topic: Name,
-        /// Topic to write; created with the same settings if it does not exist
-        to: Name,
-        /// Copy to a topic that has messages already; copying twice stores the messages twice
-        #[arg(long)]
-        append: bool,
-    },
+    Copy(CopyArgs),
     /// Delete topics and all their messages at once
     #[command(aliases = ["rm", "del", "remove"])]
     Delete {
@@ -126,6 +126,27 @@ pub enum TopicCommand {
         #[arg(short, long, alias = "force")]
         yes: bool,
     },
+}
+
+/// Arguments of `hcube topic copy`.
+#[derive(Debug, Args)]
+pub struct CopyArgs {
+    /// Topic to read; it does not change
+    #[arg(value_name = "FROM")]
+    pub topic: Name,
+    /// Topic to write; created with the same settings if it does not exist
+    pub to: Name,
+    /// Copy to a topic that has messages already; copying twice stores the messages twice
+    #[arg(long)]
+    pub append: bool,
+    /// Do not copy the consumer groups
+    #[arg(long)]
+    pub no_groups: bool,
+}
+
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as cleanup.policy=compact")?;
+    Ok((name.trim().to_owned(), value.to_owned()))
 }
 
 fn parse_partitions(text: &str) -> Result<Partitions, String> {

@@ -11,13 +11,17 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use hcube_api::access::Sha256Hex;
 use hcube_api::groups::GroupDescription;
+use hcube_api::kafka_groups::KafkaGroupCommits;
 use hcube_api::topics::{MessageBytes, RetentionPolicy};
 use hcube_cli_common::output::{grouped, message_count};
-use hcube_client::{Message, Name};
+use hcube_client::Name;
 use hcube_core::text;
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+use crate::transfer::ReadPartition;
+use crate::transfer::message::ExactMessage;
 
 const MANIFEST: &str = "manifest.json";
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -54,17 +58,14 @@ pub struct TopicBackup {
     pub retention: RetentionPolicy,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_bytes: Option<MessageBytes>,
+    /// Under the names that they have in Kafka.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
     pub read_replicas: u8,
-    pub partitions: Vec<PartitionBackup>,
+    pub partitions: Vec<ReadPartition>,
     pub groups: Vec<GroupDescription>,
-}
-
-/// The messages of a partition. Their offsets have no gaps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionBackup {
-    pub partition: u16,
-    pub first_offset: u64,
-    pub messages: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kafka_groups: Vec<KafkaGroupCommits>,
 }
 
 impl TopicBackup {
@@ -231,7 +232,7 @@ impl BackupReader {
     /// Compares the messages of a topic with the manifest, and explains the first difference.
     pub fn difference(&self, topic: &TopicBackup, bar: &ProgressBar) -> Option<String> {
         let mut found = BTreeMap::<u16, u64>::new();
-        let count = |message: anyhow::Result<Message>| {
+        let count = |message: anyhow::Result<ExactMessage>| {
             *found.entry(message?.partition).or_default() += 1;
             bar.inc(1);
             anyhow::Ok(())
@@ -240,7 +241,7 @@ impl BackupReader {
             return Some(format!("{error:#}"));
         }
         let TopicBackup { name, file, partitions, .. } = topic;
-        for PartitionBackup { partition, messages, .. } in partitions {
+        for ReadPartition { partition, messages, .. } in partitions {
             let found = found.remove(partition).unwrap_or_default();
             if found != *messages {
                 let path = self.directory.join(file);
@@ -261,7 +262,7 @@ impl BackupReader {
     pub fn messages(
         &self,
         topic: &TopicBackup,
-    ) -> anyhow::Result<impl Iterator<Item = anyhow::Result<Message>>> {
+    ) -> anyhow::Result<impl Iterator<Item = anyhow::Result<ExactMessage>>> {
         let path = self.directory.join(&topic.file);
         let shown = path.display().to_string();
         let file = File::open(&path).with_context(|| format!("cannot open {shown}"))?;
@@ -271,7 +272,7 @@ impl BackupReader {
         Ok(lines.filter(move |(line, _)| !is_empty(line)).map(move |(line, number)| {
             let line = line.with_context(|| format!("cannot read {shown}"))?;
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
-            serde_json::from_slice(line).with_context(|| format!("{shown}: line {number} is not a message"))
+            ExactMessage::parse_line(line).with_context(|| format!("{shown}: line {number} is not a message"))
         }))
     }
 }
@@ -301,12 +302,13 @@ fn sha256(path: &Path, bar: &ProgressBar) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use hcube_client::Message;
     use hcube_core::record::Record;
 
     use super::*;
 
     fn topic(name: &str) -> TopicBackup {
-        let partitions = vec![PartitionBackup { partition: 0, first_offset: 7, messages: 2 }];
+        let partitions = vec![ReadPartition { partition: 0, first_offset: 7, messages: 2 }];
         let (file, name) = (format!("{TOPICS}/{name}.ndjson"), name.parse().unwrap());
         let (owner, retention) = (String::new(), RetentionPolicy::default());
         TopicBackup {
@@ -315,6 +317,8 @@ mod tests {
             owner,
             retention,
             max_message_bytes: None,
+            settings: BTreeMap::new(),
+            kafka_groups: Vec::new(),
             read_replicas: 0,
             partitions,
             groups: Vec::new(),
@@ -341,7 +345,8 @@ mod tests {
 
         let backup = BackupReader::open(&path).unwrap();
         assert_eq!((&backup.manifest, backup.manifest.messages), (&manifest, 4));
-        let read: Vec<Message> = backup.messages(&orders).unwrap().map(Result::unwrap).collect();
+        let read: Vec<Message> =
+            backup.messages(&orders).unwrap().map(|read| read.unwrap().to_message()).collect();
         assert_eq!(read, [message]);
         let damaged = |names: [&str; 2]| backup.damaged(names, &ProgressBar::hidden()).len();
         assert_eq!(damaged([&orders.file, &bills.file]), 0);

@@ -4,27 +4,26 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::cursor::Cursor;
-use hcube_api::groups::{GroupDescription, PutGroup, ResetGroup};
-use hcube_api::messages::Start;
-use hcube_api::topics::{CreateTopic, Partitions, TopicDescription};
+use hcube_api::topics::TopicDetails;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
-use hcube_cli_common::output::{Output, Table, grouped, message_count};
+use hcube_cli_common::output::{Output, Table, grouped, message_count, one_line};
 use hcube_cli_common::signals;
 use hcube_client::{Client, Message};
 use hcube_core::access::TopicPattern;
-use hcube_core::limits;
 use indicatif::ProgressBar;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::task::{consume_budget, yield_now};
 
-use super::files::{BackupReader, Manifest, PartitionBackup, TopicBackup};
-use super::topic_count;
+use super::content_text;
+use super::files::{BackupReader, Manifest, TopicBackup};
 use crate::args::RestoreArgs;
-use crate::topic::size_limit::SizeLimit;
-use crate::topic::snapshot::{self, SnapshotReader};
+use crate::transfer::groups::{GroupTarget, KafkaGroups, some_names};
+use crate::transfer::message::ExactMessage;
+use crate::transfer::new_topic;
+use crate::transfer::snapshot::{self, SnapshotReader};
+use crate::transfer::writer::TopicWriter;
 
 /// Number of messages in each partition.
 type Counts = BTreeMap<u16, u64>;
@@ -59,12 +58,12 @@ pub async fn run(args: RestoreArgs, connection: &Connection, output: &Output) ->
         () = signals::interrupted() => bail!("interrupted; to continue, run the same command again"),
     };
     let messages = backup.manifest.messages;
-    let before = if found > 0 { format!(", {} of them before", grouped(found)) } else { String::new() };
-    output.info(format_args!(
-        "{} in {} restored{before}",
-        message_count(messages),
-        topic_count(topics.len())
-    ));
+    let content = content_text(&backup.manifest);
+    output.info(match found {
+        0 => format!("{content} restored"),
+        _ if found == messages => format!("{content} are restored already"),
+        _ => format!("{content} restored; an earlier restore had stored {} of the messages", grouped(found)),
+    });
     if output.is_json() {
         output.json(&json!({ "topics": topics.len(), "messages": messages }))
     } else {
@@ -88,7 +87,9 @@ fn select(manifest: &mut Manifest, patterns: &[TopicPattern]) -> anyhow::Result<
 fn list(manifest: &Manifest) -> Table {
     let mut table = Table::new(["topic", "partitions", "messages", "groups"]);
     for topic in &manifest.topics {
-        let groups: Vec<&str> = topic.groups.iter().map(|group| group.group.as_str()).collect();
+        let kafka = topic.kafka_groups.iter().map(|group| format!("{:.80}", one_line(&group.name)));
+        let groups: Vec<String> =
+            topic.groups.iter().map(|group| group.group.to_string()).chain(kafka).collect();
         let partitions = topic.partitions.len().to_string();
         table.row([topic.name.to_string(), partitions, grouped(topic.messages()), groups.join(" ")]);
     }
@@ -110,7 +111,7 @@ impl Restore<'_> {
         for topic in topics {
             let existing = match self.client.describe_topic(&topic.name).await {
                 Err(error) if error.code() == Some(Code::UnknownTopic) => None,
-                _ => Some(snapshot::describe(&self.client, &topic.name).await?),
+                _ => Some(snapshot::details(&self.client, &topic.name).await?),
             };
             match self.restored(topic, existing.as_ref()).await? {
                 Ok(counts) => restored.push(counts),
@@ -125,14 +126,25 @@ impl Restore<'_> {
         }
         let found: u64 = restored.iter().flat_map(BTreeMap::values).sum();
         let bar = self.output.progress_bar(Some(messages - found), "messages");
+        let mut existing = KafkaGroups::read(&self.client, None).await?;
+        let mut running = Vec::new();
         for (topic, restored) in topics.iter().zip(restored) {
             bar.set_message(topic.name.to_string());
-            let restored = self.restore(topic, restored, &bar).await;
-            restored.with_context(|| {
+            let restored = self.restore(topic, restored, &mut existing, &bar).await;
+            running.extend(restored.with_context(|| {
                 format!("{} is incomplete; to continue, run the same command again", topic.name)
-            })?;
+            })?);
         }
         bar.finish_and_clear();
+        running.sort_unstable();
+        running.dedup();
+        if !running.is_empty() {
+            bail!(
+                "all messages are restored, but not the positions of Kafka groups whose consumers are running: {}; stop these \
+                 consumers, and run the same command again",
+                some_names(&running)
+            );
+        }
         Ok(found)
     }
 
@@ -140,9 +152,10 @@ impl Restore<'_> {
     async fn restored(
         &self,
         topic: &TopicBackup,
-        existing: Option<&TopicDescription>,
+        existing: Option<&TopicDetails>,
     ) -> anyhow::Result<Result<Counts, String>> {
-        let Some(existing) = existing else { return Ok(Ok(Counts::new())) };
+        let Some(details) = existing else { return Ok(Ok(Counts::new())) };
+        let existing = &details.topic;
         let (partitions, expected) = (existing.partitions.len(), topic.partitions.len());
         if partitions != expected {
             return Ok(Err(format!("exists with {partitions} partitions instead of {expected}")));
@@ -158,13 +171,13 @@ impl Restore<'_> {
             return other();
         }
         let mut digests = Digests::default();
-        let mut messages = SnapshotReader::new(&self.client, existing).await?;
+        let mut messages = SnapshotReader::new(&self.client, details);
         loop {
             let chunk = messages.next_chunk().await?;
             if chunk.is_empty() {
                 break;
             }
-            chunk.into_iter().try_for_each(|message| digests.add(message))?;
+            chunk.iter().try_for_each(|message| digests.add(message))?;
             yield_now().await;
         }
         let mut expected = Digests::default();
@@ -175,7 +188,7 @@ impl Restore<'_> {
             }
             let message = message?;
             if take(&mut left, message.partition) {
-                expected.add(message)?;
+                expected.add(&message)?;
             }
             // Yields now and then, so that the command notices an interrupt.
             consume_budget().await;
@@ -183,29 +196,26 @@ impl Restore<'_> {
         if digests.finish() == expected.finish() { Ok(Ok(stored)) } else { other() }
     }
 
+    /// Returns the groups of Kafka clients that are not restored, because their consumers are running.
     async fn restore(
         &self,
         topic: &TopicBackup,
         mut restored: Counts,
+        existing: &mut KafkaGroups,
         bar: &ProgressBar,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Vec<String>> {
         self.create(topic).await?;
-        let mut limit = SizeLimit::new(&self.client, &topic.name, topic.max_message_bytes).await?;
-        let producer =
-            self.client.producer(&topic.name).message_bytes_max(limits::MESSAGE_BYTES_MAX).build().await?;
+        let mut writer = TopicWriter::new(&self.client, &topic.name, topic.max_message_bytes).await?;
         for message in self.backup.messages(topic)? {
             let message = message?;
-            if take(&mut restored, message.partition) {
-                continue;
+            if !take(&mut restored, message.partition) {
+                writer.add(message.partition, message.record).await?;
+                bar.inc(1);
             }
-            limit.make_room(&message.record).await?;
-            // The buffer limits how far the reader can be ahead. `close` reports messages that fail.
-            let _delivery = producer.enqueue_to(message.partition, message.record).await?;
-            bar.inc(1);
+            consume_budget().await;
         }
-        producer.close().await?;
-        limit.finish().await?;
-        let stored = snapshot::describe(&self.client, &topic.name).await?;
+        writer.finish(self.output).await?;
+        let stored = snapshot::details(&self.client, &topic.name).await?.topic;
         let ends: u64 = stored.partitions.iter().filter_map(|partition| partition.high_watermark).sum();
         if let Some(more @ 1..) = ends.checked_sub(topic.messages()) {
             self.output.info(format_args!(
@@ -214,8 +224,14 @@ impl Restore<'_> {
                 message_count(more)
             ));
         }
+        let target = GroupTarget {
+            client: &self.client,
+            topic: &stored,
+            source: &topic.partitions,
+            output: self.output,
+        };
         for group in &topic.groups {
-            self.restore_group(topic, group, &stored).await?;
+            target.store(group).await?;
         }
         if topic.read_replicas > 0 && stored.read_replicas != topic.read_replicas {
             let (name, count) = (&topic.name, topic.read_replicas);
@@ -223,20 +239,20 @@ impl Restore<'_> {
                 "{name} had read replicas; to add them, use `hcube topic alter {name} --read-replicas {count}`"
             ));
         }
-        Ok(())
+        target.store_kafka(&topic.kafka_groups, &existing.take(&topic.name)).await
     }
 
     async fn create(&self, topic: &TopicBackup) -> anyhow::Result<()> {
-        let (name, retention) = (&topic.name, topic.retention);
-        let partitions = Partitions::try_from(u16::try_from(topic.partitions.len())?)?;
-        let mut settings = CreateTopic { partitions, retention, owner: topic.owner.clone() };
-        let mut created = self.client.create_topic(name, &settings).await;
+        let name = &topic.name;
+        let mut settings = new_topic(topic.partitions.len(), topic.retention, &topic.settings)?;
+        settings.owner.clone_from(&topic.owner);
+        let mut created = self.client.create_topic_with(name, &settings).await;
         if created.as_ref().is_err_and(|error| error.code() == Some(Code::Forbidden))
             && !settings.owner.is_empty()
         {
             // Only administrators can choose the owner. Other clients own the topics that they create.
             settings.owner.clear();
-            created = self.client.create_topic(name, &settings).await;
+            created = self.client.create_topic_with(name, &settings).await;
         }
         match created {
             Err(error) if error.code() == Some(Code::TopicExists) => {
@@ -246,53 +262,6 @@ impl Restore<'_> {
         }
         Ok(())
     }
-
-    /// Creates a group at its position. A group that exists, for example because its consumers are running, only moves
-    /// forward.
-    async fn restore_group(
-        &self,
-        topic: &TopicBackup,
-        group: &GroupDescription,
-        stored: &TopicDescription,
-    ) -> anyhow::Result<()> {
-        let (name, positions) = (&group.group, positions(&topic.partitions, group));
-        let GroupDescription { order, lease_ms, attempts, ref backoff_ms, .. } = *group;
-        let existing = match self.client.describe_group(&topic.name, name).await {
-            Err(error) if error.code() == Some(Code::UnknownGroup) => {
-                let mut from = Cursor::new(stored.id);
-                positions.iter().for_each(|(partition, position)| from.set(*partition, *position));
-                let backoff_ms = backoff_ms.clone();
-                let settings =
-                    PutGroup { order, lease_ms, attempts, backoff_ms, from: Some(Start::Cursor(from)) };
-                self.client.put_group(&topic.name, name, &settings).await?;
-                return Ok(());
-            }
-            existing => existing?,
-        };
-        if (existing.order, existing.lease_ms, existing.attempts, &existing.backoff_ms)
-            != (order, lease_ms, attempts, backoff_ms)
-        {
-            self.output.info(format_args!("{name} of {} keeps its present settings", topic.name));
-        }
-        for partition in existing.partitions {
-            let position = positions.get(&partition.partition).copied().unwrap_or(0);
-            if partition.position < position {
-                let reset = ResetGroup { to: Start::Offset(position), partition: Some(partition.partition) };
-                self.client.reset_group(&topic.name, name, &reset).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns the positions of a group in the restored topic, whose offsets begin at 0.
-fn positions(partitions: &[PartitionBackup], group: &GroupDescription) -> Counts {
-    let position = |partition: &PartitionBackup| {
-        let before = group.partitions.iter().find(|at| at.partition == partition.partition);
-        let offset = before.map_or(0, |at| at.position);
-        (partition.partition, offset.saturating_sub(partition.first_offset).min(partition.messages))
-    };
-    partitions.iter().map(position).collect()
 }
 
 /// Counts a message of the partition down. Returns false if none is left.
@@ -310,45 +279,13 @@ fn take(left: &mut Counts, partition: u16) -> bool {
 struct Digests(BTreeMap<u16, Sha256>);
 
 impl Digests {
-    fn add(&mut self, message: Message) -> anyhow::Result<()> {
+    fn add(&mut self, message: &ExactMessage) -> anyhow::Result<()> {
         let digest = self.0.entry(message.partition).or_default();
-        digest.update(serde_json::to_vec(&Message { offset: 0, timestamp_ms: 0, ..message })?);
+        digest.update(serde_json::to_vec(&Message { offset: 0, timestamp_ms: 0, ..message.to_message() })?);
         Ok(())
     }
 
     fn finish(self) -> BTreeMap<u16, Vec<u8>> {
         self.0.into_iter().map(|(partition, digest)| (partition, digest.finalize().to_vec())).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use hcube_api::groups::{GroupLag, GroupPartition};
-
-    use super::*;
-
-    #[test]
-    fn groups_continue_with_the_same_message() {
-        let partitions = [(100, 10), (100, 10), (100, 10), (0, 0)];
-        let partitions: Vec<PartitionBackup> = (0..)
-            .zip(partitions)
-            .map(|(partition, (first_offset, messages))| PartitionBackup {
-                partition,
-                first_offset,
-                messages,
-            })
-            .collect();
-        // Retention deleted the message at the second position. The third group has finished everything.
-        let mut group = crate::group::tests::group(GroupLag::default());
-        group.partitions = (0..)
-            .zip([103, 40, 110, 0])
-            .map(|(partition, position)| GroupPartition {
-                partition,
-                position,
-                high_watermark: 110,
-                lag: GroupLag::default(),
-            })
-            .collect();
-        assert_eq!(positions(&partitions, &group).into_values().collect::<Vec<_>>(), [3, 0, 10, 0]);
     }
 }

@@ -16,8 +16,18 @@ const SAMPLE_LINES: usize = 8;
 /// Binary formats whose first line looks like text.
 const SIGNATURES: [&[u8]; 2] = [b"\x89PNG\r", b"%PDF-"];
 /// The fields of a message in NDJSON.
-const MESSAGE_FIELDS: [&str; 9] =
-    ["key", "key_base64", "headers", "value", "value_base64", "partition", "offset", "timestamp_ms", "topic"];
+const MESSAGE_FIELDS: [&str; 10] = [
+    "key",
+    "key_base64",
+    "headers",
+    "value",
+    "value_base64",
+    "partition",
+    "offset",
+    "timestamp_ms",
+    "topic",
+    "kafka",
+];
 
 /// How an input becomes messages, with the reason if users should know it.
 #[derive(Debug, Clone, PartialEq, Eq)]

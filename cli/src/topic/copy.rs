@@ -2,33 +2,36 @@
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::topics::{NewTopic, Partitions, TopicDescription};
+use hcube_api::topics::{TopicDescription, TopicDetails};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
 use hcube_cli_common::signals;
-use hcube_client::{Client, Message};
-use hcube_core::limits;
-use hcube_core::topic::Name;
+use hcube_client::Client;
+use hcube_core::topic::{Name, partition_of};
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::topic::size_limit::SizeLimit;
-use crate::topic::snapshot::{self, SnapshotReader};
+use crate::args::topic::CopyArgs;
+use crate::transfer::groups::{GroupTarget, KafkaGroups, report_dead, some_names};
+use crate::transfer::message::ExactMessage;
+use crate::transfer::new_topic;
+use crate::transfer::snapshot::{self, SnapshotReader};
+use crate::transfer::writer::TopicWriter;
 
-/// Copies the messages that are stored when the command starts.
-pub async fn run(
-    from: &Name,
-    to: &Name,
-    append: bool,
-    connection: &Connection,
-    output: &Output,
-) -> anyhow::Result<()> {
+/// Copies the messages that are stored when the command starts, and the consumer groups.
+pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    let CopyArgs { topic: from, to, append, no_groups } = args;
     anyhow::ensure!(from != to, "the two topics must be different");
     let client = connection.client()?;
-    let source = snapshot::describe(&client, from).await?;
+    let (mut groups, mut kafka_groups) = (Vec::new(), Vec::new());
+    if !no_groups {
+        groups = client.groups(from).await?;
+        kafka_groups = KafkaGroups::read(&client, Some(from)).await?.take(from);
+    }
+    let source = snapshot::details(&client, from).await?;
     // The target is only created if the source can be read.
-    let patient = connection.patient_client()?;
-    let mut reader = SnapshotReader::new(&patient, &source).await?;
+    let client = connection.patient_client()?;
+    let mut reader = SnapshotReader::new(&client, &source);
     let first = reader.next_chunk().await?;
     let target = open_target(&client, &source, to, output).await?;
     let stored = target.messages();
@@ -39,10 +42,10 @@ pub async fn run(
              delete the topic first with `hcube topic delete {to}`"
         );
     }
-    let is_aligned = source.partitions.len() == target.partitions.len();
-    let bar = output.progress_bar(source.messages(), "messages");
+    let is_aligned = source.topic.partitions.len() == target.partitions.len();
+    let bar = output.progress_bar(source.topic.messages(), "messages");
     let copied = tokio::select! {
-        copied = copy(&patient, reader, first, to, is_aligned, &bar) => copied,
+        copied = copy(&client, (&mut reader, first), &target, is_aligned, (&bar, output)) => copied,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     // Finishing moves the bar to its end.
@@ -52,6 +55,29 @@ pub async fn run(
         let begun = message_count(count);
         format!("the copy in {to} is incomplete, with about {begun}; delete the topic before you copy again")
     })?;
+    if !reader.has_times {
+        output.info("not kept, because the peers have an earlier version: the times and the settings of Kafka clients");
+    }
+    if is_aligned && target.partitions.iter().all(|partition| partition.high_watermark == Some(0)) {
+        let target = GroupTarget { client: &client, topic: &target, source: &reader.partitions(), output };
+        for group in &groups {
+            target.store(group).await?;
+        }
+        report_dead(&groups, output);
+        let existing = KafkaGroups::read(&client, Some(to)).await?.take(to);
+        let running = target.store_kafka(&kafka_groups, &existing).await?;
+        if !running.is_empty() {
+            output.info(format_args!(
+                "not kept: the positions of Kafka groups whose consumers are running: {}; to keep them, stop the consumers before \
+                 you copy",
+                some_names(&running)
+            ));
+        }
+    } else if !groups.is_empty() || !kafka_groups.is_empty() {
+        output.info(format_args!(
+            "not kept: the consumer groups, because {to} has other partitions, or had messages before"
+        ));
+    }
     output.info(format_args!("{} copied from {from} to {to}", message_count(count)));
     if output.is_json() { output.json(&json!({ "from": from, "to": to, "messages": count })) } else { Ok(()) }
 }
@@ -59,49 +85,45 @@ pub async fn run(
 /// Returns the target, and creates it like the source if it does not exist.
 async fn open_target(
     client: &Client,
-    source: &TopicDescription,
+    source: &TopicDetails,
     to: &Name,
     output: &Output,
 ) -> anyhow::Result<TopicDescription> {
     match client.describe_topic(to).await {
-        Err(error) if error.code() == Some(Code::UnknownTopic) => {}
-        known => return Ok(known?),
+        Err(error) if error.code() == Some(Code::UnknownTopic) => {
+            let mut settings =
+                new_topic(source.topic.partitions.len(), source.topic.retention, &source.settings)?;
+            settings.max_message_bytes = source.max_message_bytes;
+            client.create_topic_with(to, &settings).await?;
+            output.info(format_args!("{to} created"));
+        }
+        known => drop(known?),
     }
-    let partitions = Partitions::try_from(u16::try_from(source.partitions.len())?)?;
-    let mut settings = NewTopic::default();
-    settings.partitions = partitions;
-    settings.retention = source.retention;
-    settings.max_message_bytes = client.topic_details(&source.name).await?.max_message_bytes;
-    client.create_topic_with(to, &settings).await?;
-    output.info(format_args!("{to} created"));
     // The response to the creation may come before the leaders are known.
-    Ok(client.describe_topic(to).await?)
+    Ok(snapshot::details(client, to).await?.topic)
 }
 
 /// Copies `messages`, and then the rest of the reader.
 async fn copy(
     client: &Client,
-    mut reader: SnapshotReader,
-    mut messages: Vec<Message>,
-    to: &Name,
+    (reader, mut messages): (&mut SnapshotReader, Vec<ExactMessage>),
+    target: &TopicDescription,
     is_aligned: bool,
-    bar: &ProgressBar,
+    (bar, output): (&ProgressBar, &Output),
 ) -> anyhow::Result<()> {
-    let producer = client.producer(to).message_bytes_max(limits::MESSAGE_BYTES_MAX).build().await?;
-    let mut limit = SizeLimit::new(client, to, None).await?;
+    let partitions = u16::try_from(target.partitions.len())?;
+    let mut writer = TopicWriter::new(client, &target.name, None).await?;
     while !messages.is_empty() {
-        for message in messages {
-            limit.make_room(&message.record).await?;
-            // The buffer limits how far the reader can be ahead. `close` reports messages that fail.
-            let _delivery = if is_aligned {
-                producer.enqueue_to(message.partition, message.record).await?
-            } else {
-                producer.enqueue(message.record).await?
+        for ExactMessage { partition, offset, record, .. } in messages {
+            let partition = match &record.key {
+                _ if is_aligned => partition,
+                Some(key) => partition_of(key, partitions),
+                None => u16::try_from((u64::from(partition) + offset) % u64::from(partitions))?,
             };
+            writer.add(partition, record).await?;
             bar.inc(1);
         }
         messages = reader.next_chunk().await?;
     }
-    producer.close().await?;
-    limit.finish().await
+    writer.finish(output).await
 }

@@ -2,6 +2,8 @@
 //!
 //! They have paths and types of their own, so that programs for [`crate::groups`] never receive one.
 
+use std::collections::BTreeMap;
+
 use hcube_core::limits::NAME_BYTES_MAX;
 use hcube_core::topic::{Name, alias_of};
 use schemars::JsonSchema;
@@ -112,7 +114,39 @@ impl From<Vec<KafkaGroupDescription>> for KafkaGroupList {
     }
 }
 
-/// Parses the query of `GET /v1/kafka-groups`: the topic, or none for all.
+/// The commit of a group in a partition, as its consumer has sent it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KafkaCommit {
+    /// The partition.
+    pub partition: u16,
+    /// Offset of the next message. Some clients commit a negative one to give up their position.
+    pub offset: i64,
+    /// A text of the consumer, of up to 4,096 bytes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub metadata: String,
+}
+
+/// The commits of a group in one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KafkaGroupCommits {
+    /// The `group.id` of the Kafka clients.
+    pub name: String,
+    /// One for each partition that has a commit.
+    pub commits: Vec<KafkaCommit>,
+}
+
+/// The commits of all consumer groups of Kafka clients.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KafkaCommitList {
+    /// The groups of each topic, sorted by name.
+    #[schemars(with = "BTreeMap<String, Vec<KafkaGroupCommits>>")]
+    pub topics: BTreeMap<Name, Vec<KafkaGroupCommits>>,
+}
+
+/// Parses the query of `GET /v1/kafka-groups` and `GET /v1/kafka-commits`: the topic, or none for all.
 ///
 /// # Errors
 /// `invalid-argument`, `invalid-name`.

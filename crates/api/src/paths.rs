@@ -39,6 +39,10 @@ pub const KAFKA_GROUPS: &str = "/v1/kafka-groups";
 pub const KAFKA_GROUP: &str = "/v1/topics/{topic}/kafka-groups/{group}";
 /// Moves a consumer group of Kafka clients to another position.
 pub const KAFKA_GROUP_RESET: &str = "/v1/topics/{topic}/kafka-groups/{group}/reset";
+/// The commits of Kafka clients in all topics.
+pub const KAFKA_COMMITS: &str = "/v1/kafka-commits";
+/// Stores commits for a consumer group of Kafka clients.
+pub const KAFKA_COMMIT: &str = "/v1/topics/{topic}/kafka-commits";
 /// Members, slots and edges of the hypercube. On the administration port: its settings.
 pub const CLUSTER: &str = "/v1/cluster";
 /// Replica moves that another number of peers or replicas would cause.
@@ -124,6 +128,18 @@ pub fn kafka_groups(topic: Option<&Name>) -> String {
 #[must_use]
 pub fn kafka_group(topic: &Name, group: &Name, action: &str) -> String {
     format!("{TOPICS}/{topic}/kafka-groups/{group}{action}")
+}
+
+/// Path and query of the commits of Kafka clients: those in a topic, or all.
+#[must_use]
+pub fn kafka_commits(topic: Option<&Name>) -> String {
+    topic.map_or_else(|| KAFKA_COMMITS.to_owned(), |topic| format!("{KAFKA_COMMITS}?topic={topic}"))
+}
+
+/// Path that stores commits in a topic.
+#[must_use]
+pub fn kafka_commit(topic: &Name) -> String {
+    format!("{TOPICS}/{topic}/kafka-commits")
 }
 
 /// Path of a registered publisher.

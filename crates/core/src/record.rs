@@ -24,13 +24,15 @@
 //! ```
 //!
 //! Version 2 contains the batch of a Kafka producer as it came, see [`kafka`]. Peers store it from
-//! [`feature::KAFKA_BATCHES`] on. Clients of hcube never receive it.
+//! [`feature::KAFKA_BATCHES`] on. Clients of hcube only receive it if they request it, and send it to keep the times
+//! of messages: see [`ExactRecord`].
 //!
 //! ```text
 //! 44  u32   length of the same batch in version 1
 //! 48  Kafka's record batch
 //! ```
 
+mod exact;
 pub mod kafka;
 mod plain;
 mod timestamps;
@@ -44,6 +46,7 @@ use crate::failpoints::{self, Failpoint};
 use crate::ids::ProducerId;
 use crate::{feature, limits};
 
+pub use self::exact::ExactRecord;
 use self::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, RecordReader};
 use self::plain::{read_record, skip_record, write_record};
 pub use self::timestamps::greatest_timestamp_ms;
@@ -256,7 +259,7 @@ impl Batch {
     /// Whether this is the batch of a Kafka producer.
     #[must_use]
     pub fn is_kafka(&self) -> bool {
-        field_u32(&self.bytes, 0) == KAFKA_MAGIC
+        is_kafka(&self.bytes)
     }
 
     /// Whether the batch exceeds [`limits::BATCH_BYTES_MAX`] or [`limits::BATCH_RECORDS_MAX`], as it is or in format version 1.
@@ -494,6 +497,12 @@ impl Batch {
         out[8..12].copy_from_slice(&crc.to_le_bytes());
         Self { bytes: out.into() }
     }
+}
+
+/// Whether an encoded batch has format version 2. Also for batches that were not parsed yet.
+#[must_use]
+pub fn is_kafka(encoded: &[u8]) -> bool {
+    encoded.starts_with(&KAFKA_MAGIC.to_le_bytes())
 }
 
 /// Size of an encoded batch in format version 1, in which clients receive it. Also for batches that were not parsed yet.

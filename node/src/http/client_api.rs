@@ -231,6 +231,8 @@ async fn dispatch(
             }
         }
         Operation::ListKafkaGroups => kafka_groups::list(&context).await,
+        Operation::ListKafkaCommits => kafka_groups::list_commits(&context).await,
+        Operation::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).await,
         Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup => {
             return kafka_groups::serve(&context, operation, body).await;
         }

@@ -3,6 +3,7 @@
 use hcube_api::kafka_groups::{KafkaGroupList, topic_query};
 use hcube_api::openapi::Operation;
 use hcube_api::{Problem, json};
+use hcube_core::topic::Name;
 use http::StatusCode;
 
 use super::body::{RequestBody, Response};
@@ -10,21 +11,44 @@ use super::context::RequestContext;
 use super::error::ServeError;
 use super::response;
 use crate::service::caller::SUBSCRIBE;
+use crate::service::kafka_commits;
 use crate::service::kafka_lag::{GroupInTopic, describe_all};
 
 /// `GET /v1/kafka-groups`
-pub(super) async fn list(
-    RequestContext { broker, parts, .. }: &RequestContext<'_>,
-) -> Result<Response, Problem> {
-    let topic = topic_query(parts.uri.query().unwrap_or_default())?;
+pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Problem> {
+    let groups = describe_all(&context.broker, selected_topic(context).await?.as_ref(), false).await?;
+    Ok(with_own_path(context, response::json(StatusCode::OK, &KafkaGroupList::from(groups))))
+}
+
+/// `GET /v1/kafka-commits`
+pub(super) async fn list_commits(context: &RequestContext<'_>) -> Result<Response, Problem> {
+    let commits = kafka_commits::list(&context.broker, selected_topic(context).await?.as_ref()).await?;
+    Ok(with_own_path(context, response::json(StatusCode::OK, &commits)))
+}
+
+/// `POST /v1/topics/{topic}/kafka-commits`
+pub(super) async fn store_commits(
+    context: &RequestContext<'_>,
+    body: RequestBody,
+) -> Result<Response, ServeError> {
+    let body = context.json_body(body).await?;
+    kafka_commits::store(&context.broker, context.name(), &json::from_slice(&body.bytes)?).await?;
+    Ok(with_own_path(context, response::empty(StatusCode::NO_CONTENT)))
+}
+
+/// The topic in the query of a list, if the client may read it.
+async fn selected_topic(context: &RequestContext<'_>) -> Result<Option<Name>, Problem> {
+    let topic = topic_query(context.parts.uri.query().unwrap_or_default())?;
     if let Some(topic) = &topic {
-        broker.topic(topic, SUBSCRIBE).await?;
+        context.broker.topic(topic, SUBSCRIBE).await?;
     }
-    let groups = describe_all(broker, topic.as_ref(), false).await?;
-    let mut response = response::json(StatusCode::OK, &KafkaGroupList::from(groups));
-    let view = broker.view();
+    Ok(topic)
+}
+
+fn with_own_path(context: &RequestContext<'_>, mut response: Response) -> Response {
+    let view = context.broker.view();
     response::set_path(&mut response, &[view.status.vertex], view.dimension);
-    Ok(response)
+    response
 }
 
 /// `/v1/topics/{topic}/kafka-groups/{group}`

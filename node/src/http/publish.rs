@@ -42,7 +42,7 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
     context.connection.limits.rates.admit_publish(&context.broker, bytes.len())?;
     let (request, content) = run_blocking(bytes.len(), move || {
         let content = match request.format {
-            PublishFormat::Batch => Content::Batch(PublishRequest::batch(bytes, limits)?),
+            PublishFormat::Batch => Content::Batch(PublishRequest::any_batch(bytes, limits)?),
             PublishFormat::Single | PublishFormat::Ndjson => {
                 Content::Messages(request.messages(bytes, limits)?)
             }

@@ -2,6 +2,7 @@
 
 mod encode;
 mod merge;
+mod times;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use http::HeaderName;
 use http::header::ACCEPT;
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::times::Times;
 use super::body::Response;
 use super::context::RequestContext;
 use super::subscribe;
@@ -34,14 +36,17 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn pull(context: &RequestContext<'_>) -> Result<Response, Problem> {
     let accept = context.parts.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let format = PullFormat::negotiate(Some(&accept.collect::<Vec<_>>().join(",")))?;
-    let query = PullQuery::parse(context.parts.uri.query().unwrap_or_default())?;
+    let (query, has_times) = PullQuery::parse_with_times(context.parts.uri.query().unwrap_or_default())?;
+    if has_times && format == PullFormat::BatchStream {
+        return Err(Problem::invalid("producer_time needs a pull, or a subscription with events"));
+    }
     let query = if format.is_subscription() {
         query.resume(context.header(&HeaderName::from_static(headers::LAST_EVENT_ID)))?
     } else {
         query
     };
     let query = &query;
-    let serve = |topic| async move { serve(context, &topic, query, format).await };
+    let serve = |topic| async move { serve(context, &topic, query, format, has_times).await };
     context.broker.with_topic(context.name(), SUBSCRIBE, serve).await
 }
 
@@ -50,7 +55,15 @@ async fn serve(
     topic: &Arc<Topic>,
     query: &PullQuery,
     format: PullFormat,
+    has_times: bool,
 ) -> Result<Response, Problem> {
+    let times = if has_times {
+        Times::Producer {
+            has_append_times: context.broker.handle.meta().typed_settings(topic.id).has_append_times,
+        }
+    } else {
+        Times::Leader
+    };
     let partitions = query.partitions(topic.partitions)?;
     let start = query.start(format);
     if let Start::Cursor(cursor) = &start {
@@ -71,7 +84,7 @@ async fn serve(
         },
     };
     if format.is_subscription() {
-        return subscribe::subscribe(context, reader, partitions, &start, format).await;
+        return subscribe::subscribe(context, reader, partitions, &start, format, times).await;
     }
     let mut phases = context.service.phases.clone();
     let chunks = async {
@@ -88,7 +101,7 @@ async fn serve(
         () = closed(&mut phases), if query.wait_ms > 0 => return Err(shutting_down()),
         problem = context.broker.revoked(SUBSCRIBE, topic), if query.wait_ms > 0 => return Err(problem),
     };
-    encode::response(&context.broker, topic, &start, query, format, chunks).await
+    encode::response(&context.broker, topic, &start, query, format, times, chunks).await
 }
 
 /// The node at a vertex.

@@ -21,6 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::body::{Body, Response};
 use super::context::RequestContext;
+use super::pull::Times;
 use super::response;
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
@@ -50,6 +51,7 @@ pub(super) async fn subscribe(
     partitions: Range<u16>,
     start: &Start,
     format: PullFormat,
+    times: Times,
 ) -> Result<Response, Problem> {
     let permit = context.connection.limits.subscription(partitions.len(), context.broker.caller.tenant())?;
     let gauge = context.service.node.metrics().http.subscription();
@@ -66,7 +68,8 @@ pub(super) async fn subscribe(
     let dimension = context.broker.view().dimension;
     let service = Arc::clone(context.service);
     let memory = SubscriptionMemory::new(context.connection);
-    let subscription = Subscription { reader, format, cursor: cursor.clone(), sender, service, memory };
+    let subscription =
+        Subscription { reader, format, times, cursor: cursor.clone(), sender, service, memory };
     let mut response = Response::new(Body::stream(receiver, async move {
         subscription.run(offsets).await;
         drop((permit, gauge));
@@ -85,6 +88,7 @@ struct Subscription {
     reader: TopicReader,
     /// Events or frames.
     format: PullFormat,
+    times: Times,
     /// The position after the last message that was sent.
     cursor: Cursor,
     sender: mpsc::Sender<Bytes>,
@@ -178,7 +182,9 @@ impl Subscription {
                 Err(problem) => Ok(Err(problem)),
             };
         }
-        if !self.cursor.iter().map(|(partition, _)| partition).eq([chunk.partition]) {
+        if self.times != Times::Leader
+            || !self.cursor.iter().map(|(partition, _)| partition).eq([chunk.partition])
+        {
             return self.send_events(buffered).await;
         }
         let mut cursor = self.cursor.clone();
@@ -200,7 +206,7 @@ impl Subscription {
 
     /// Sends a chunk's messages as events with the cursor of this subscription.
     async fn send_events(&mut self, buffered: &BufferedChunk) -> Result<Result<(), Problem>, Disconnected> {
-        let messages = match buffered.shared.chunk.messages() {
+        let messages = match self.times.messages(&buffered.shared.chunk) {
             Ok(messages) => messages,
             Err(problem) => return Ok(Err(problem)),
         };

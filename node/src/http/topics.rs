@@ -23,6 +23,7 @@ use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
 use crate::service::error::RequestKind;
 use crate::service::reader::partitions::resolve_offsets;
+use crate::service::topic_settings::TopicSettings;
 use crate::service::topics::ChangedTopic;
 
 /// How long a description waits for the leader of each partition, in milliseconds. After that, the offsets are null.
@@ -221,6 +222,7 @@ fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> 
     });
     let bytes = view.meta.typed_settings(topic.id).message_bytes_max;
     details.max_message_bytes = bytes.and_then(|bytes| (bytes as u64).try_into().ok());
+    details.settings = TopicSettings::new(view.meta.stored_settings(topic)).others();
     details
 }
 

@@ -13,9 +13,9 @@ use kacrab_protocol::generated::{
 
 use super::names::parse_name;
 use super::request::KafkaContext;
-use super::topic_settings::{DescribedSetting, TopicSettings};
 use super::{broker_settings, error};
 use crate::service::caller::TopicAccess;
+use crate::service::topic_settings::{DescribedSetting, TopicSettings};
 
 /// The resource types of a request.
 const TOPIC: i8 = 2;

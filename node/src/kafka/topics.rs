@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
 use hcube_core::access::Verb;
-use hcube_core::meta::{StoredSettings, Topic};
+use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequestData,
@@ -17,8 +17,8 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::{TopicKey, parse_name, uuid};
 use super::request::KafkaContext;
-use super::topic_settings::TopicSettings;
 use crate::service::caller::TopicAccess;
+use crate::service::topic_settings::TopicSettings;
 
 /// Creates a topic on its first use, as Kafka does.
 pub(super) async fn create_on_first_use(context: &KafkaContext, name: &Name) -> Result<Arc<Topic>, Problem> {
@@ -94,9 +94,8 @@ async fn create_topic(
         .with_replication_factor(meta.replication.into())
         .with_configs(Some(configs.collect()));
     if !validate_only {
-        let StoredSettings { retention, annotations } = settings.stored();
-        let settings = CreateTopic { partitions, retention: retention.into(), owner: String::new() };
-        let created = context.broker.create_annotated_topic(&name, settings.into(), annotations).await?;
+        let created =
+            context.broker.create_stored_topic(&name, partitions, String::new(), settings.stored()).await?;
         if !created.is_new {
             return Err(exists());
         }

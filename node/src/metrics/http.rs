@@ -133,6 +133,8 @@ pub(crate) fn operation_label(operation: Operation) -> &'static str {
         Operation::DescribeKafkaGroup => "describe-kafka-group",
         Operation::ResetKafkaGroup => "reset-kafka-group",
         Operation::DeleteKafkaGroup => "delete-kafka-group",
+        Operation::ListKafkaCommits => "list-kafka-commits",
+        Operation::StoreKafkaCommits => "store-kafka-commits",
         Operation::DescribeCluster => "describe-cluster",
         Operation::FindRoute => "find-route",
         Operation::PlanCluster => "plan-cluster",

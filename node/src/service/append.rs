@@ -113,6 +113,12 @@ pub(crate) async fn append_batch(
     partition: u16,
     batch: &Batch,
 ) -> Result<Appended, Problem> {
+    if batch.is_kafka() && broker.handle.meta().feature_level < feature::LARGE_BATCHES {
+        return Err(Problem::new(
+            Code::InvalidBatch,
+            needs_level("a batch with times", feature::LARGE_BATCHES).detail,
+        ));
+    }
     let append = |topic: Arc<Topic>| async move {
         check_partition(&topic, partition)?;
         commit(broker, &topic, &PartitionBatch { partition, batch: batch.clone() }).await

@@ -23,6 +23,8 @@ use super::error::{needs_level, not_ready, unexpected_answer};
 
 /// Bytes of a group's name at most, as in Kafka.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
+/// Bytes of the text beside an offset. Kafka Streams keeps its time there.
+pub(crate) const METADATA_BYTES_MAX: usize = 4096;
 
 /// Why a request for a group has failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -105,6 +107,29 @@ impl BrokerClient {
         call: &GroupCall,
     ) -> Result<(GroupResponse, Vec<Vertex>), CoordinatorError> {
         self.coordinate_in(call.group.partition(), call).await
+    }
+
+    /// Changes a group from outside, which is only possible while it has no members. `members` is their last known number.
+    ///
+    /// # Errors
+    /// `not-empty`; those of [`Self::coordinate`].
+    pub async fn change_kafka_group(
+        &self,
+        name: &str,
+        members: u32,
+        request: GroupRequest,
+    ) -> Result<(), Problem> {
+        let call = self.group_call(self.kafka_group(name)?, MemberRef::default(), request);
+        match self.coordinate(&call).await {
+            Err(CoordinatorError::Group(GroupError::NotEmpty | GroupError::UnknownMember)) => {
+                let detail = format!(
+                    "consumer group {name} has consumers, which would overwrite the change; stop them first, or wait until their \
+                     sessions have timed out"
+                );
+                Err(Problem::new(Code::NotEmpty, detail).with("members", members.max(1)))
+            }
+            result => Ok(result.map(drop)?),
+        }
     }
 
     async fn coordinate_in(

@@ -9,7 +9,6 @@ use hcube_api::groups::ResetGroup;
 use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
-use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef};
 use hcube_coordinator::topics::named;
 use hcube_core::ids::{TopicId, Vertex};
@@ -20,8 +19,9 @@ use tokio::time::{Instant, sleep};
 use super::Service;
 use super::broker::BrokerClient;
 use super::caller::{Caller, SUBSCRIBE};
+use super::error::unknown_topic;
 use super::groups::age_seconds;
-use super::kafka_groups::{CoordinatorError, new_commit};
+use super::kafka_groups::new_commit;
 use super::phase::closed;
 use super::reader::partitions::{CONCURRENCY, resolve_offsets};
 use super::reader::{ReadLimits, TopicReader};
@@ -54,22 +54,77 @@ pub(crate) async fn describe_all(
     topic: Option<&Name>,
     is_local: bool,
 ) -> Result<Vec<KafkaGroupDescription>, Problem> {
-    let mut described = Vec::new();
-    for (name, group) in broker.list_kafka_groups(is_local, true).await? {
-        let meta = broker.handle.meta();
-        for found in in_topics(&meta, &name, &group) {
-            let may_read =
-                broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(&found.topic.name)).is_ok();
-            if may_read && topic.is_none_or(|topic| found.topic.name == *topic) {
-                match found.describe(broker).await {
-                    // The topic was deleted a moment ago.
-                    Err(problem) if problem.code == Code::UnknownTopic => {}
-                    description => described.push(description?),
-                }
-            }
+    let groups = broker.list_kafka_groups(is_local, true).await?;
+    let meta = broker.handle.meta();
+    let mut found: Vec<_> = groups.iter().flat_map(|(name, group)| in_topics(&meta, name, group)).collect();
+    found.retain(|found| {
+        let name = &found.topic.name;
+        topic.is_none_or(|topic| name == topic)
+            && broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).is_ok()
+    });
+    let lags = Lags::measure(broker, &found).await?;
+    Ok(found.into_iter().filter_map(|found| found.with_lags(&lags)).collect())
+}
+
+/// The lag at positions in partitions. Topics that were deleted a moment ago are missing.
+struct Lags(BTreeMap<(TopicId, u16, Option<u64>), KafkaGroupPartition>);
+
+impl Lags {
+    /// Reads once at each position, because most groups of a topic are at its end.
+    async fn measure(broker: &BrokerClient, groups: &[GroupInTopic]) -> Result<Self, Problem> {
+        let mut positions = BTreeMap::new();
+        for GroupInTopic { topic, partitions, .. } in groups {
+            positions.extend(
+                partitions.iter().zip(0..).map(|(at, partition)| ((topic.id, partition, at.position), topic)),
+            );
         }
+        let reads = positions.into_iter().map(|(key @ (_, partition, position), topic)| async move {
+            match lag_at(&leader_reader(broker, topic), partition, position).await {
+                Err(problem) if problem.code == Code::UnknownTopic => Ok(None),
+                lag => lag.map(|lag| Some((key, lag))),
+            }
+        });
+        let reads: Vec<_> = reads.collect();
+        let lags: Vec<_> = stream::iter(reads).buffer_unordered(CONCURRENCY).try_collect().await?;
+        Ok(Self(lags.into_iter().flatten().collect()))
     }
-    Ok(described)
+}
+
+async fn lag_at(
+    reader: &TopicReader,
+    partition: u16,
+    position: Option<u64>,
+) -> Result<KafkaGroupPartition, Problem> {
+    let from = position.map_or(StartPosition::Latest, StartPosition::Offset);
+    let chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
+        // Clients may commit offsets that do not exist yet.
+        Err(problem) if problem.code == Code::OffsetOutOfRange => {
+            reader.read_stored(partition, StartPosition::Latest, ONE_RECORD).await?
+        }
+        chunk => chunk?,
+    };
+    let mut lag = KafkaGroupPartition::default();
+    lag.partition = partition;
+    lag.position = position;
+    lag.high_watermark = chunk.high_watermark;
+    if position.is_some() {
+        lag.lag = Some(chunk.high_watermark.saturating_sub(chunk.from));
+        lag.lag_seconds = Some(age_seconds(chunk.batches.first().map(|batch| batch.timestamp_ms)));
+    } else {
+        lag.without_commit = Some(chunk.high_watermark.saturating_sub(chunk.log_start));
+    }
+    Ok(lag)
+}
+
+/// Only the leader is sure to have the newest records.
+fn leader_reader(broker: &BrokerClient, topic: &Arc<Topic>) -> TopicReader {
+    TopicReader {
+        broker: broker.clone(),
+        topic: Arc::clone(topic),
+        replica: None,
+        leader: true,
+        skips_deleted: true,
+    }
 }
 
 /// Updates the metrics of the groups that this peer coordinates, until the server shuts down.
@@ -158,7 +213,7 @@ impl GroupInTopic {
             // Consumers that find their offset deleted may continue at the end.
             let offset = match offset {
                 0 => {
-                    self.reader(broker)
+                    leader_reader(broker, &self.topic)
                         .read_stored(partition, StartPosition::Earliest, ONE_RECORD)
                         .await?
                         .from
@@ -187,24 +242,7 @@ impl GroupInTopic {
     }
 
     async fn change(&self, broker: &BrokerClient, request: GroupRequest) -> Result<(), Problem> {
-        let call = broker.group_call(broker.kafka_group(&self.name)?, MemberRef::default(), request);
-        match broker.coordinate(&call).await {
-            Err(CoordinatorError::Group(GroupError::NotEmpty | GroupError::UnknownMember)) => {
-                let (name, members) = (&self.name, self.members.max(1));
-                let detail = format!(
-                    "consumer group {name} has {members} consumers, which would overwrite the change; stop them first, or wait until \
-                     their sessions have timed out"
-                );
-                Err(Problem::new(Code::NotEmpty, detail).with("members", members))
-            }
-            result => Ok(result.map(drop)?),
-        }
-    }
-
-    /// Only the leader is sure to have the newest records.
-    fn reader(&self, broker: &BrokerClient) -> TopicReader {
-        let (broker, topic) = (broker.clone(), Arc::clone(&self.topic));
-        TopicReader { broker, topic, replica: None, leader: true, skips_deleted: true }
+        broker.change_kafka_group(&self.name, self.members, request).await
     }
 
     /// Measures the lag.
@@ -212,29 +250,18 @@ impl GroupInTopic {
     /// # Errors
     /// Those of the topic's leaders.
     pub async fn describe(self, broker: &BrokerClient) -> Result<KafkaGroupDescription, Problem> {
-        let reader = &self.reader(broker);
-        let described = self.partitions.into_iter().zip(0..).map(|(mut described, partition)| async move {
-            let from = described.position.map_or(StartPosition::Latest, StartPosition::Offset);
-            let chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
-                // Clients may commit offsets that do not exist yet.
-                Err(problem) if problem.code == Code::OffsetOutOfRange => {
-                    reader.read_stored(partition, StartPosition::Latest, ONE_RECORD).await?
-                }
-                chunk => chunk?,
-            };
-            described.partition = partition;
-            described.high_watermark = chunk.high_watermark;
-            if described.position.is_some() {
-                described.lag = Some(chunk.high_watermark.saturating_sub(chunk.from));
-                described.lag_seconds =
-                    Some(age_seconds(chunk.batches.first().map(|batch| batch.timestamp_ms)));
-            } else {
-                described.without_commit = Some(chunk.high_watermark.saturating_sub(chunk.log_start));
-            }
-            Ok::<_, Problem>(described)
+        let lags = Lags::measure(broker, std::slice::from_ref(&self)).await?;
+        let deleted = unknown_topic(&self.topic.name);
+        self.with_lags(&lags).ok_or(deleted)
+    }
+
+    fn with_lags(self, lags: &Lags) -> Option<KafkaGroupDescription> {
+        let partitions = self.partitions.into_iter().zip(0..).map(|(at, partition)| {
+            let mut lag = lags.0.get(&(self.topic.id, partition, at.position))?.clone();
+            lag.consumer = at.consumer;
+            Some(lag)
         });
-        let described: Vec<_> = described.collect();
-        let partitions = stream::iter(described).buffered(CONCURRENCY).try_collect().await?;
-        Ok(KafkaGroupDescription::named(self.topic.name.clone(), self.name, self.members, partitions))
+        let partitions = partitions.collect::<Option<_>>()?;
+        Some(KafkaGroupDescription::named(self.topic.name.clone(), self.name, self.members, partitions))
     }
 }

@@ -6,13 +6,14 @@ pub(crate) mod time_search;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hcube_api::messages::Message;
 use hcube_api::messages::frames::{BatchFrame, HEADER_BYTES};
+use hcube_api::messages::{Message, PullQuery};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{Pull, StartPosition, StoredBatch};
 use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
+use hcube_core::record::kafka::NO_TIMESTAMP;
 use hcube_core::record::{Batch, is_large, plain_bytes};
 
 use super::blocking::run_expanding;
@@ -180,6 +181,55 @@ impl TopicChunk {
             }
         }
         Ok(frames)
+    }
+
+    /// Like [`Self::stored_frames`], but the rest of a batch with deleted records keeps its format too.
+    ///
+    /// # Errors
+    /// `damaged`.
+    pub fn exact_frames(&self) -> Result<Vec<BatchFrame>, Problem> {
+        let mut frames = Vec::with_capacity(self.batches.len());
+        for StoredBatch { base_offset, timestamp_ms, batch } in self.batches.iter().cloned() {
+            let batch = Batch::parse(batch).map_err(|error| damaged(&error))?;
+            let whole = BatchFrame { partition: self.partition, base_offset, timestamp_ms, batch };
+            if base_offset >= self.log_start {
+                frames.push(whole);
+                continue;
+            }
+            let mut next = self.log_start;
+            while next < whole.end() {
+                let part = whole.batch.part(u32::try_from(next - base_offset).unwrap_or(u32::MAX));
+                let part =
+                    BatchFrame { base_offset: next, batch: part.map_err(|error| damaged(&error))?, ..whole };
+                next = part.end();
+                frames.push(part);
+            }
+        }
+        Ok(frames)
+    }
+
+    /// Like [`Self::messages`]. Those with the time of a Kafka producer get it as a header.
+    ///
+    /// # Errors
+    /// `damaged`.
+    pub fn messages_with_times(&self, has_append_times: bool) -> Result<Vec<Message>, Problem> {
+        let mut messages = Vec::new();
+        for BatchFrame { partition, base_offset, timestamp_ms, batch } in self.exact_frames()? {
+            let has_times = batch.has_producer_times(has_append_times);
+            let records =
+                batch.exact_records(timestamp_ms, has_append_times).map_err(|error| damaged(&error))?;
+            for (offset, exact) in (base_offset..).zip(records).filter(|(offset, _)| *offset >= self.from) {
+                let mut record = exact.to_record();
+                if has_times && exact.timestamp_ms != NO_TIMESTAMP {
+                    record.headers.push((
+                        PullQuery::PRODUCER_TIME_HEADER.to_owned(),
+                        exact.timestamp_ms.to_string().into(),
+                    ));
+                }
+                messages.push(Message { partition, offset, timestamp_ms, record });
+            }
+        }
+        Ok(messages)
     }
 
     /// The frames in one buffer.

@@ -17,6 +17,7 @@ use hcube_core::topic::Name;
 use super::broker::{BrokerClient, BrokerReply};
 use super::caller::TopicAccess;
 use super::error::{CONFLICT, may_be_stale_topic, needs_level, not_ready, unexpected_answer, unknown_topic};
+use super::topic_settings::TopicSettings;
 
 /// A topic after a change, which this peer has applied.
 #[derive(Debug)]
@@ -107,23 +108,48 @@ impl BrokerClient {
         name: &Name,
         settings: impl Into<NewTopic>,
     ) -> Result<ChangedTopic, Problem> {
-        self.create_annotated_topic(name, settings.into(), Annotations::new()).await
+        let NewTopic { partitions, retention, owner, max_message_bytes, settings, .. } = settings.into();
+        let mut stored = StoredSettings { retention: retention.into(), annotations: Annotations::new() };
+        set_message_bytes(&mut stored.annotations, max_message_bytes);
+        let given = || settings.iter().map(|(name, value)| (name, Some(value.as_str())));
+        let stored = TopicSettings::change(stored, given())?;
+        let changed = self.create_stored_topic(name, partitions, owner, stored).await?;
+        if changed.is_new {
+            return Ok(changed);
+        }
+        let meta = self.handle.meta();
+        let limit = meta.typed_settings(changed.topic.id).message_bytes_limit();
+        if max_message_bytes.is_some_and(|wanted| wanted.get() != limit) {
+            let detail = format!("topic {name} exists, and its messages may have {limit} bytes");
+            return Err(Problem::new(Code::TopicExists, detail).with("max_message_bytes", limit));
+        }
+        let existing = meta.stored_settings(&changed.topic);
+        let wanted = TopicSettings::new(TopicSettings::change(existing.clone(), given())?);
+        let existing = TopicSettings::new(existing);
+        match existing
+            .describe()
+            .zip(wanted.describe())
+            .find(|(existing, wanted)| existing.value != wanted.value)
+        {
+            Some((other, _)) => {
+                let detail = format!("topic {name} exists with {}={}", other.name, other.value);
+                Err(Problem::new(Code::TopicExists, detail).with("setting", other.name))
+            }
+            None => Ok(changed),
+        }
     }
 
     /// Like [`Self::create_topic`]. Only a new topic gets the annotations.
     ///
     /// # Errors
     /// Those of [`Self::create_topic`]; `invalid-argument` if the feature level has no annotations.
-    pub async fn create_annotated_topic(
+    pub async fn create_stored_topic(
         &self,
         name: &Name,
-        settings: NewTopic,
-        mut annotations: Annotations,
+        partitions: Partitions,
+        owner: String,
+        StoredSettings { retention, annotations }: StoredSettings,
     ) -> Result<ChangedTopic, Problem> {
-        let NewTopic { partitions, retention, owner, max_message_bytes, .. } = settings;
-        if max_message_bytes.is_some() {
-            set_message_bytes(&mut annotations, max_message_bytes);
-        }
         let meta = self.handle.meta();
         let create = TopicAccess::Use(Verb::Create);
         let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
@@ -133,19 +159,13 @@ impl BrokerClient {
             id,
             name: name.clone(),
             partitions: partitions.get(),
-            retention: retention.into(),
+            retention,
             version: 0,
             owner,
             groups: Vec::new(),
         };
         let changed = self.put_topic(topic, true, annotations).await?;
-        let is_new = changed.topic.id == id;
-        let limit = self.handle.meta().typed_settings(changed.topic.id).message_bytes_limit();
-        if !is_new && max_message_bytes.is_some_and(|wanted| wanted.get() != limit) {
-            let detail = format!("topic {name} exists, and its messages may have {limit} bytes");
-            return Err(Problem::new(Code::TopicExists, detail).with("max_message_bytes", limit));
-        }
-        Ok(ChangedTopic { is_new, ..changed })
+        Ok(ChangedTopic { is_new: changed.topic.id == id, ..changed })
     }
 
     /// Fetches a topic like [`Self::fetch_topic`], together with its settings.
@@ -268,7 +288,10 @@ impl BrokerClient {
             if let Some(bytes) = patch.max_message_bytes {
                 set_message_bytes(&mut settings.annotations, bytes);
             }
-            Ok(settings)
+            TopicSettings::change(
+                settings,
+                patch.settings.iter().map(|(name, value)| (name, value.as_deref())),
+            )
         };
         self.update_topic(name, patch.partitions.map_or(0, Partitions::get), edit).await
     }

@@ -41,6 +41,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListKafkaGroups
+        | Op::ListKafkaCommits
         | Op::ExchangeToken
         | Op::CheckAccess => Required::Identity,
         Op::DescribeTopic | Op::FindRoute => Required::AnyRight,
@@ -58,6 +59,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::ResetGroup
         | Op::DescribeKafkaGroup
         | Op::ResetKafkaGroup
+        | Op::StoreKafkaCommits
         | Op::DeleteKafkaGroup => Required::Subscribe,
         Op::CreateTopic | Op::AlterTopic => Required::Create,
         Op::PurgeTopic | Op::DeleteTopic => Required::Delete,
@@ -215,6 +217,7 @@ fn request(
         Operation::RetryDead | Operation::DiscardDead => r#"{"all":true}"#,
         Operation::AcknowledgeGroup => "{}",
         Operation::ResetGroup | Operation::ResetKafkaGroup => r#"{"to":"latest"}"#,
+        Operation::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
         Operation::Publish => "hello",
         _ => "",
     };

@@ -16,6 +16,7 @@ fn request_body(endpoint: &Endpoint) -> &'static str {
         Op::RetryDead | Op::DiscardDead => r#"{"all":true}"#,
         Op::AcknowledgeGroup => "{}",
         Op::ResetGroup | Op::ResetKafkaGroup => r#"{"to":"latest"}"#,
+        Op::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
         Op::Publish => "hello",
         _ => "",
     }

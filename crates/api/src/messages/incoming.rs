@@ -15,6 +15,7 @@ use crate::unicode::without_mark;
 /// are.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(transform = add_backup_field)]
 pub struct IncomingMessage<'a> {
     /// Key of the message. Messages with the same key go to the same partition. A number or boolean is stored as its text.
     pub key: Option<String>,
@@ -42,6 +43,15 @@ pub struct IncomingMessage<'a> {
     pub timestamp_ms: Option<u64>,
     /// Topic of a pulled message; ignored.
     pub topic: Option<String>,
+}
+
+/// The field is not part of the type, because programs construct that.
+fn add_backup_field(schema: &mut schemars::Schema) {
+    if let Some(serde_json::Value::Object(fields)) = schema.get_mut("properties") {
+        let description = "What only Kafka clients see of a message in a backup; ignored.";
+        fields
+            .insert("kafka".to_owned(), serde_json::json!({ "type": "object", "description": description }));
+    }
 }
 
 /// A message of a publish request before its partition is final.

@@ -91,6 +91,8 @@ struct Fields<'a> {
     _timestamp_ms: Option<IgnoredAny>,
     #[serde(rename = "topic")]
     _topic: Option<IgnoredAny>,
+    #[serde(rename = "kafka")]
+    _kafka: Option<IgnoredAny>,
 }
 
 /// Keeps the JSON text `null` as a value; `Option` would turn it into `None`.

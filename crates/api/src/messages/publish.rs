@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hcube_core::ids::ProducerId;
-use hcube_core::record::{Batch, BatchProducer, BatchSummary, Record};
+use hcube_core::record::{Batch, BatchError, BatchProducer, BatchSummary, Record, is_kafka};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -195,6 +195,26 @@ impl PublishRequest {
         let batch = Batch::parse_plain(body)?;
         let summary = batch.check_records()?;
         Self::check_batch(&batch, summary, limits)?;
+        Ok(batch)
+    }
+
+    /// Like [`Self::batch`], but also accepts a batch of [`Batch::build_exact`].
+    ///
+    /// # Errors
+    /// Those of [`Self::batch`].
+    pub fn any_batch(body: Bytes, limits: PublishLimits) -> Result<Batch, Problem> {
+        if !is_kafka(&body) {
+            return Self::batch(body, limits);
+        }
+        let (batch, records) = Batch::parse(body)?.check_exact()?;
+        if batch.is_large() && batch.records_count() > 1 {
+            return Err(BatchError::TooLarge(batch.bytes().len()).into());
+        }
+        Self::check_batch(
+            &batch,
+            BatchSummary { payload_bytes_max: records.payload_bytes_max, has_headers: true },
+            limits,
+        )?;
         Ok(batch)
     }
 

@@ -131,15 +131,33 @@ impl PullQuery {
     pub const MAX_BYTES_MAX: u32 = 8 << 20;
     /// Maximum wait of a long poll in milliseconds.
     pub const WAIT_MS_MAX: u32 = 30_000;
+    /// The parameter that requests the times of Kafka producers. In JSON, each is the header [`Self::PRODUCER_TIME_HEADER`]. Frames
+    /// contain the batches in the format in which they are stored.
+    pub const PRODUCER_TIME: &str = "producer_time";
+    /// A message header with a time in milliseconds since 1970.
+    pub const PRODUCER_TIME_HEADER: &str = "hcube-producer-time-ms";
 
     /// Parses a query string without its `?`. Unknown and repeated parameters are errors.
     ///
     /// # Errors
     /// `invalid-argument`, `invalid-cursor`.
     pub fn parse(query: &str) -> Result<Self, Problem> {
-        let mut parsed = Self::default();
+        Ok(Self::parse_with_times(query)?.0)
+    }
+
+    /// Like [`Self::parse`]. Also returns the parameter [`Self::PRODUCER_TIME`].
+    ///
+    /// # Errors
+    /// Those of [`Self::parse`].
+    pub fn parse_with_times(query: &str) -> Result<(Self, bool), Problem> {
+        let (mut parsed, mut has_times) = (Self::default(), false);
         for (name, value) in pairs(query)? {
             match name.as_str() {
+                Self::PRODUCER_TIME => {
+                    has_times = value
+                        .parse()
+                        .map_err(|_| Problem::invalid(format!("{name} must be true or false")))?;
+                }
                 "partition" => parsed.partition = Some(number("partition", &value, 0, u16::MAX)?),
                 "from" => parsed.from = Some(value.parse()?),
                 "limit" => parsed.limit = number("limit", &value, 1, Self::LIMIT_MAX)?,
@@ -154,7 +172,7 @@ impl PullQuery {
                 _ => return Err(unknown_parameter(&name)),
             }
         }
-        Ok(parsed)
+        Ok((parsed, has_times))
     }
 
     /// Returns the query string without `?`. Parameters with their default value are left out.

@@ -67,6 +67,10 @@ pub enum Operation {
     ResetKafkaGroup,
     /// `DELETE /v1/topics/{topic}/kafka-groups/{group}`
     DeleteKafkaGroup,
+    /// `GET /v1/kafka-commits`
+    ListKafkaCommits,
+    /// `POST /v1/topics/{topic}/kafka-commits`
+    StoreKafkaCommits,
     /// `GET /v1/cluster`
     DescribeCluster,
     /// `GET /v1/cluster/route/{topic}`

@@ -1,5 +1,7 @@
 //! Bodies with all settings of a topic. They can grow, unlike [`CreateTopic`], [`PatchTopic`] and [`TopicDescription`].
 
+use std::collections::BTreeMap;
+
 use hcube_core::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -59,17 +61,20 @@ pub struct NewTopic {
     /// Size limit for key, headers and value of a message, and for a batch of a Kafka producer. Defaults to 1 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_bytes: Option<MessageBytes>,
+    /// Settings under the names that they have in Kafka, such as `cleanup.policy`. They take precedence over the other fields.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
 }
 
 impl From<CreateTopic> for NewTopic {
     fn from(CreateTopic { partitions, retention, owner }: CreateTopic) -> Self {
-        Self { partitions, retention, owner, max_message_bytes: None }
+        Self { partitions, retention, owner, max_message_bytes: None, settings: BTreeMap::new() }
     }
 }
 
 /// Body of `PATCH /v1/topics/{topic}`, a JSON merge patch (RFC 7396). Fields that are left out keep their
 /// value. Null removes a limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "PatchTopic")]
 #[non_exhaustive]
@@ -85,11 +90,14 @@ pub struct TopicPatch {
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<MessageBytes>")]
     pub max_message_bytes: Option<Option<MessageBytes>>,
+    /// Settings under the names that they have in Kafka. Null restores the default.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, Option<String>>,
 }
 
 impl From<PatchTopic> for TopicPatch {
     fn from(PatchTopic { retention, partitions }: PatchTopic) -> Self {
-        Self { retention, partitions, max_message_bytes: None }
+        Self { retention, partitions, max_message_bytes: None, settings: BTreeMap::new() }
     }
 }
 
@@ -109,6 +117,9 @@ pub struct TopicDetails {
     /// Size limit of a message. Absent if the topic has the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_bytes: Option<MessageBytes>,
+    /// All other settings that were given to the topic, under the names that they have in Kafka.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
 }
 
 impl TopicDetails {
@@ -121,6 +132,6 @@ impl TopicDetails {
 
 impl From<TopicDescription> for TopicDetails {
     fn from(topic: TopicDescription) -> Self {
-        Self { topic, max_message_bytes: None }
+        Self { topic, max_message_bytes: None, settings: BTreeMap::new() }
     }
 }

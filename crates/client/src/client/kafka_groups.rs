@@ -1,7 +1,7 @@
 //! Requests for the consumer groups of Kafka clients.
 
 use hcube_api::groups::ResetGroup;
-use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupList};
+use hcube_api::kafka_groups::{KafkaCommitList, KafkaGroupCommits, KafkaGroupDescription, KafkaGroupList};
 use hcube_api::{Code, paths};
 use hcube_core::topic::Name;
 use reqwest::Method;
@@ -21,6 +21,22 @@ impl Client {
             Err(error) if error.code() == Some(Code::NotFound) => Ok(Vec::new()),
             response => Ok(response?.json::<KafkaGroupList>()?.groups),
         }
+    }
+
+    /// Returns the commits of Kafka clients with their texts, in a topic or in all.
+    ///
+    /// # Errors
+    /// `unknown-topic`; `not-found` from peers of earlier versions; see [`Error`].
+    pub async fn kafka_commits(&self, topic: Option<&Name>) -> Result<KafkaCommitList, Error> {
+        self.execute(&ApiRequest::get(paths::kafka_commits(topic))).await?.json()
+    }
+
+    /// Commits offsets for a consumer group of Kafka clients, and creates it if necessary. The group must have no members.
+    ///
+    /// # Errors
+    /// `unknown-topic`, `unknown-partition`, `not-empty`; see [`Error`].
+    pub async fn store_kafka_commits(&self, topic: &Name, group: &KafkaGroupCommits) -> Result<(), Error> {
+        self.execute(&ApiRequest::new(Method::POST, paths::kafka_commit(topic)).json(group)).await.map(drop)
     }
 
     /// Returns how far a consumer group of Kafka clients is behind in a topic. Here and below, `group` is that of a

@@ -38,6 +38,25 @@ impl Client {
         decode(&response, query, query.limit as usize)
     }
 
+    /// Pulls complete batches in the format in which they are stored, and returns them with the cursor for the next pull. The first
+    /// batch of a partition may begin before the position. Compressed ones need the feature `compression` of `hcube-core`.
+    ///
+    /// # Errors
+    /// Those of [`Client::pull`]; `invalid-argument` from peers of earlier versions, if `has_times` is set.
+    pub async fn pull_batches(
+        &self,
+        topic: &Name,
+        query: &PullQuery,
+        has_times: bool,
+    ) -> Result<(Vec<BatchFrame>, Cursor), Error> {
+        let mut request = request(topic, query).accept(media::BATCH);
+        if has_times {
+            let separator = if request.target.contains('?') { '&' } else { '?' };
+            request.target = format!("{}{separator}{}=true", request.target, PullQuery::PRODUCER_TIME);
+        }
+        frames(&self.execute(&request).await?)
+    }
+
     /// Pulls messages without decoding them. The peer at `prefer` is tried first.
     pub(crate) async fn pull_encoded(
         &self,
@@ -170,13 +189,8 @@ fn request(topic: &Name, query: &PullQuery) -> ApiRequest {
 
 /// Decodes the messages between the start position and the limit. Frames contain complete batches, which may have more.
 fn decode(response: &ApiResponse, query: &PullQuery, limit: usize) -> Result<Pulled, Error> {
-    let required = |name: &str| response.invalid(format!("the header {name} is missing"));
-    let mut next: Cursor = response.header(headers::NEXT)?.ok_or_else(|| required(headers::NEXT))?;
-    let high_watermarks = response.header(headers::HIGH_WATERMARK)?;
-    let high_watermarks = high_watermarks.ok_or_else(|| required(headers::HIGH_WATERMARK))?;
-    let frames =
-        BatchFrame::all(response.body.clone()).map_err(|error| response.invalid(error.to_string()))?;
-    let frames = frames.ok_or_else(|| response.invalid("the body ends inside a frame".into()))?;
+    let (frames, mut next) = frames(response)?;
+    let high_watermarks = required(response, headers::HIGH_WATERMARK)?;
     let mut messages =
         Vec::with_capacity(frames.iter().map(|frame| frame.batch.records_count() as usize).sum());
     for frame in &frames {
@@ -193,6 +207,17 @@ fn decode(response: &ApiResponse, query: &PullQuery, limit: usize) -> Result<Pul
         messages.extend(wanted.into_iter().take(limit_left));
     }
     Ok(Pulled { messages, next, high_watermarks, path: response.header(headers::PATH)? })
+}
+
+fn frames(response: &ApiResponse) -> Result<(Vec<BatchFrame>, Cursor), Error> {
+    let frames =
+        BatchFrame::all(response.body.clone()).map_err(|error| response.invalid(error.to_string()))?;
+    let frames = frames.ok_or_else(|| response.invalid("the body ends inside a frame".into()))?;
+    Ok((frames, required(response, headers::NEXT)?))
+}
+
+fn required<T: std::str::FromStr>(response: &ApiResponse, name: &str) -> Result<T, Error> {
+    response.header(name)?.ok_or_else(|| response.invalid(format!("the header {name} is missing")))
 }
 
 /// Returns the start offset in the partition of a frame.

@@ -22,8 +22,8 @@ use std::ops::RangeInclusive;
 use bytes::{Buf as _, BufMut as _, Bytes};
 
 pub(super) use self::records::RecordReader;
-use self::records::{RecordOutline, read_deltas, skip_bytes, write_record, write_renumbered};
-use super::Record;
+use self::records::{RecordOutline, read_deltas, skip_bytes, write_exact, write_record, write_renumbered};
+use super::{ExactRecord, Record};
 use crate::codec::DecodeError;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_RECORDS_MAX, DECOMPRESSED_BYTES_MAX, MESSAGE_BYTES_MAX, OLD_HEADERS_MAX,
@@ -353,14 +353,42 @@ pub(super) fn end_of_record(bytes: &[u8], batch: usize, at: usize) -> usize {
 /// Appends records as a batch without a producer. All of them get the time at which the leader received them.
 pub fn encode(out: &mut Vec<u8>, base_offset: u64, timestamp_ms: u64, records: &[Record]) {
     let begin = out.len();
-    let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
-    let timestamp_ms = timestamp_ms.cast_signed();
+    write_header(out, base_offset, LOG_APPEND_TIME, timestamp_ms.cast_signed(), records.len());
+    let mut body = Vec::new();
+    for (offset_delta, record) in (0..).zip(records) {
+        write_record(out, &mut body, offset_delta, record);
+    }
+    seal(&mut out[begin..]);
+}
+
+/// Encodes records as a batch without a producer. [`store`] corrects its greatest timestamp.
+pub(super) fn encode_exact(records: &[ExactRecord]) -> Vec<u8> {
+    let base_ms = records.first().map_or(NO_TIMESTAMP, |record| record.timestamp_ms);
+    let (mut out, mut body) = (Vec::new(), Vec::new());
+    write_header(&mut out, 0, 0, base_ms, records.len());
+    for (offset_delta, record) in (0..).zip(records) {
+        write_exact(&mut out, &mut body, (record.timestamp_ms.wrapping_sub(base_ms), offset_delta), record);
+    }
+    seal(&mut out);
+    out
+}
+
+/// Decodes a stored batch with this many records.
+pub(super) fn decode_exact(batch: &Bytes, count: u32) -> Result<Vec<ExactRecord>, KafkaBatchError> {
+    let mut reader = records_from(batch, 0)?;
+    let timestamp_of = timestamp_of(batch);
+    (0..count).map(|_| reader.next_exact(&timestamp_of)).collect()
+}
+
+/// Appends the header of a batch without a producer. [`seal`] completes it.
+fn write_header(out: &mut Vec<u8>, base_offset: u64, attributes: u16, timestamp_ms: i64, records: usize) {
+    let count = i32::try_from(records).unwrap_or(i32::MAX);
     out.put_u64(base_offset);
     out.put_i32(0);
     out.put_i32(-1);
     out.put_u8(VERSION);
     out.put_u32(0);
-    out.put_u16(LOG_APPEND_TIME);
+    out.put_u16(attributes);
     out.put_i32(count - 1);
     out.put_i64(timestamp_ms);
     out.put_i64(timestamp_ms);
@@ -368,11 +396,6 @@ pub fn encode(out: &mut Vec<u8>, base_offset: u64, timestamp_ms: u64, records: &
     out.put_i16(-1);
     out.put_i32(-1);
     out.put_i32(count);
-    let mut body = Vec::new();
-    for (offset_delta, record) in (0..).zip(records) {
-        write_record(out, &mut body, offset_delta, record);
-    }
-    seal(&mut out[begin..]);
 }
 
 /// Sets length and checksum.

@@ -12,6 +12,7 @@ use hcube_api::{Problem, json};
 use hcube_core::meta::Topic;
 use http::{HeaderName, StatusCode};
 
+use super::Times;
 use super::merge::{MergeItem, merge};
 use crate::http::body::{Body, Response};
 use crate::http::response;
@@ -58,6 +59,7 @@ pub(super) async fn response(
     start: &Start,
     query: &PullQuery,
     format: PullFormat,
+    times: Times,
     chunks: Vec<TopicChunk>,
 ) -> Result<Response, Problem> {
     let path = chunks.first().map(|chunk| chunk.path.clone()).unwrap_or_default();
@@ -75,10 +77,10 @@ pub(super) async fn response(
     let in_body = marks.clone();
     let (body, next) = run_blocking(bytes, move || {
         let body = match format {
-            PullFormat::Batches => frames(&chunks, limit, max_bytes, &mut next)?,
-            PullFormat::Ndjson => lines(&messages(&chunks, limit, max_bytes, &mut next)?).into(),
+            PullFormat::Batches => frames(&chunks, times, limit, max_bytes, &mut next)?,
+            PullFormat::Ndjson => lines(&messages(&chunks, times, limit, max_bytes, &mut next)?).into(),
             PullFormat::Json | PullFormat::Events | PullFormat::BatchStream => {
-                let messages = messages(&chunks, limit, max_bytes, &mut next)?;
+                let messages = messages(&chunks, times, limit, max_bytes, &mut next)?;
                 let high_watermarks = (&in_body).into();
                 response::json_line(&PullResponse { messages, next: next.clone(), high_watermarks }).into()
             }
@@ -95,11 +97,12 @@ pub(super) async fn response(
 
 fn messages(
     chunks: &[TopicChunk],
+    times: Times,
     limit: u64,
     max_bytes: u64,
     next: &mut Cursor,
 ) -> Result<Vec<Message>, Problem> {
-    let queues = chunks.iter().map(|chunk| chunk.messages().map(VecDeque::from));
+    let queues = chunks.iter().map(|chunk| times.messages(chunk).map(VecDeque::from));
     let taken = merge(queues.collect::<Result<_, _>>()?, limit, max_bytes);
     for message in &taken {
         next.set(message.partition, message.offset + 1);
@@ -116,8 +119,14 @@ fn lines(messages: &[Message]) -> Vec<u8> {
     out
 }
 
-fn frames(chunks: &[TopicChunk], limit: u64, max_bytes: u64, next: &mut Cursor) -> Result<Body, Problem> {
-    let queues = chunks.iter().map(|chunk| chunk.frames().map(VecDeque::from));
+fn frames(
+    chunks: &[TopicChunk],
+    times: Times,
+    limit: u64,
+    max_bytes: u64,
+    next: &mut Cursor,
+) -> Result<Body, Problem> {
+    let queues = chunks.iter().map(|chunk| times.frames(chunk).map(VecDeque::from));
     let taken = merge(queues.collect::<Result<_, _>>()?, limit, max_bytes);
     let mut buffers: Vec<Bytes> = Vec::with_capacity(2 * taken.len());
     for frame in &taken {

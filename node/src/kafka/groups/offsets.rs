@@ -25,10 +25,8 @@ use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{TopicKey, existing_partition, uuid};
 use crate::kafka::request::KafkaContext;
 use crate::service::caller::SUBSCRIBE;
-use crate::service::kafka_groups::{CoordinatorError, new_commit};
+use crate::service::kafka_groups::{CoordinatorError, METADATA_BYTES_MAX, new_commit};
 
-/// Bytes of the text beside an offset. Kafka Streams keeps its time there.
-pub(in crate::kafka) const METADATA_BYTES_MAX: usize = 4096;
 /// From this version on, a request for committed offsets names several groups.
 const GROUPS_VERSION: i16 = 8;
 
@@ -135,14 +133,13 @@ pub(in crate::kafka) async fn fetch(
             topics.into_iter().map(|topic| (key(topic.name), topic.partition_indexes)).collect()
         });
         return match fetch_group(&context, &request.group_id, MemberRef::default(), topics.clone()).await {
-            Ok(topics) => {
-                OffsetFetchResponseData::default().with_topics(topics.into_iter().map(old_topic).collect())
-            }
+            Ok(topics) => OffsetFetchResponseData::default()
+                .with_topics(topics.into_iter().map(topic_before_v8).collect()),
             // The first version only has error codes for partitions.
             Err(code) if version < 2 => {
                 let refused = topics.into_iter().flatten().map(|(key, partitions)| {
                     let partitions = partitions.into_iter().map(|index| (index, Err(code))).collect();
-                    old_topic(FetchedTopic { key, partitions })
+                    topic_before_v8(FetchedTopic { key, partitions })
                 });
                 OffsetFetchResponseData::default().with_topics(refused.collect())
             }
@@ -158,7 +155,7 @@ pub(in crate::kafka) async fn fetch(
         let response = OffsetFetchResponseGroup::default();
         let sender = group.member_id.map(|id| member(&id, None, group.member_epoch)).unwrap_or_default();
         let response = match fetch_group(&context, &group.group_id, sender, wanted).await {
-            Ok(topics) => response.with_topics(topics.into_iter().map(new_topic).collect()),
+            Ok(topics) => response.with_topics(topics.into_iter().map(topic_since_v8).collect()),
             Err(code) => response.with_error_code(code),
         };
         groups.push(response.with_group_id(group.group_id));
@@ -236,7 +233,7 @@ fn values(commit: Result<Option<Commit>, i16>) -> (i64, Option<KafkaString>, i16
     }
 }
 
-fn old_topic(topic: FetchedTopic) -> OffsetFetchResponseTopic {
+fn topic_before_v8(topic: FetchedTopic) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|(index, commit)| {
         let (offset, metadata, code) = values(commit);
         OffsetFetchResponsePartition::default()
@@ -249,7 +246,7 @@ fn old_topic(topic: FetchedTopic) -> OffsetFetchResponseTopic {
     OffsetFetchResponseTopic::default().with_name(topic.key.text).with_partitions(partitions.collect())
 }
 
-fn new_topic(topic: FetchedTopic) -> OffsetFetchResponseTopics {
+fn topic_since_v8(topic: FetchedTopic) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.into_iter().map(|(index, commit)| {
         let (offset, metadata, code) = values(commit);
         OffsetFetchResponsePartitions::default()

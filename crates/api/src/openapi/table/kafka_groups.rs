@@ -9,7 +9,7 @@ use super::{
 use crate::error::Code;
 use crate::groups::ResetGroup;
 use crate::json::NameSchema;
-use crate::kafka_groups::{KafkaGroupDescription, KafkaGroupList};
+use crate::kafka_groups::{KafkaCommitList, KafkaGroupCommits, KafkaGroupDescription, KafkaGroupList};
 use crate::paths;
 
 const NAMED: [Code; 3] = [Code::InvalidName, Code::UnknownTopic, Code::UnknownGroup];
@@ -18,15 +18,17 @@ pub(super) fn rows() -> Vec<Endpoint> {
     let doc = "The `group.id` of the consumer group, which is any text, or its alias.";
     let group = || vec![in_topic(), Parameter { schema: of::<String>(), ..in_path("group", doc) }];
     let described = |doc| vec![json_response(200, doc, of::<KafkaGroupDescription>())];
-    let of_topic = parameter(
-        ParameterLocation::Query,
-        "topic",
-        of::<NameSchema>(),
-        "Return only the groups that read this topic.",
-    );
+    let of_topic = || {
+        parameter(
+            ParameterLocation::Query,
+            "topic",
+            of::<NameSchema>(),
+            "Return only the groups that read this topic.",
+        )
+    };
     vec![
         Endpoint {
-            parameters: vec![of_topic],
+            parameters: vec![of_topic()],
             responses: vec![json_response(
                 200,
                 "The groups of all topics that the client may read, with their lag.",
@@ -80,6 +82,38 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 Method::DELETE,
                 paths::KAFKA_GROUP,
                 "Delete a consumer group of Kafka clients",
+            )
+        },
+        Endpoint {
+            parameters: vec![of_topic()],
+            responses: vec![json_response(
+                200,
+                "The committed offsets and their texts, in all topics that the client may read.",
+                of::<KafkaCommitList>(),
+            )],
+            problems: problems(&[&[Code::InvalidName, Code::InvalidArgument, Code::UnknownTopic], &ROUTING]),
+            ..row(
+                Operation::ListKafkaCommits,
+                Method::GET,
+                paths::KAFKA_COMMITS,
+                "List the commits of Kafka clients",
+            )
+        },
+        Endpoint {
+            parameters: vec![in_topic()],
+            request: json_body(of::<KafkaGroupCommits>(), false),
+            responses: vec![no_content("The commits are stored. The group was created if it did not exist.")],
+            problems: problems(&[
+                &[Code::InvalidName, Code::UnknownTopic, Code::UnknownPartition, Code::NotEmpty],
+                &[Code::DiskFull, Code::LimitReached],
+                &BODY,
+                &ROUTING,
+            ]),
+            ..row(
+                Operation::StoreKafkaCommits,
+                Method::POST,
+                paths::KAFKA_COMMIT,
+                "Commit offsets for a consumer group of Kafka clients that has no members",
             )
         },
     ]

@@ -152,6 +152,11 @@ fn pull() -> Endpoint {
             ),
             query("replica", of::<Label>(), "Read only from the replica at this vertex."),
             query("min_offset", of::<u64>(), "Read only from a replica that has committed this offset."),
+            query(
+                "producer_time",
+                of::<bool>(),
+                "Add the time that a Kafka producer gave a message, as its header hcube-producer-time-ms. Binary frames of a pull contain such batches as they are stored.",
+            ),
             parameter(
                 ParameterLocation::Header,
                 "Last-Event-ID",

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
-use super::super::{NULL_VALUE, NULL_VALUE_HEADER, RECORD_BYTES_MIN, Record};
+use super::super::{ExactRecord, NULL_VALUE, NULL_VALUE_HEADER, RECORD_BYTES_MIN, Record};
 use super::KafkaBatchError;
 use crate::codec::DecodeError;
 use crate::limits::{HEADERS_MAX, MESSAGE_BYTES_MAX};
@@ -55,6 +55,23 @@ impl RecordReader {
     pub fn next_record(&mut self) -> Result<Record, KafkaBatchError> {
         let range = self.next_range()?;
         Ok(read_record(self.buffer.slice(range))?)
+    }
+
+    /// Decodes the next record. `timestamp_of` turns its delta into a time.
+    pub(super) fn next_exact(
+        &mut self,
+        timestamp_of: impl Fn(i64) -> i64,
+    ) -> Result<ExactRecord, KafkaBatchError> {
+        let range = self.next_range()?;
+        let body = &mut self.buffer.slice(range);
+        let timestamp_ms = timestamp_of(read_deltas(body)?.0);
+        let key = read_bytes(body, "key")?;
+        let value = read_bytes(body, "value")?;
+        let headers = (0..read_headers_count(body, value.is_none())?).map(|_| {
+            let name = read_bytes(body, "header name")?.ok_or(DecodeError::Invalid("header name"))?;
+            Ok((name, read_bytes(body, "header value")?))
+        });
+        Ok(ExactRecord { timestamp_ms, key, value, headers: headers.collect::<Result<_, DecodeError>>()? })
     }
 
     /// Checks that nothing follows the records that were read.
@@ -201,6 +218,19 @@ pub(super) fn write_record(out: &mut Vec<u8>, body: &mut Vec<u8>, offset_delta: 
     for (name, value) in headers {
         write_bytes(body, Some(name.as_bytes()));
         write_bytes(body, Some(value));
+    }
+    write_bytes(out, Some(body));
+}
+
+/// Appends a record with the deltas of its timestamp and its offset. `body` is a buffer for temporary use.
+pub(super) fn write_exact(out: &mut Vec<u8>, body: &mut Vec<u8>, deltas: (i64, i64), record: &ExactRecord) {
+    write_deltas(body, deltas.0, deltas.1);
+    write_bytes(body, record.key.as_deref());
+    write_bytes(body, record.value.as_deref());
+    write_varint(body, record.headers.len().cast_signed() as i64);
+    for (name, value) in &record.headers {
+        write_bytes(body, Some(name));
+        write_bytes(body, value.as_deref());
     }
     write_bytes(out, Some(body));
 }

@@ -5,7 +5,6 @@
 use hcube_api::topics::{MessageBytes, TopicPatch};
 use hcube_client::{Client, Name};
 use hcube_core::limits;
-use hcube_core::record::Record;
 
 /// Raises the limit of a topic when a message needs it.
 pub struct SizeLimit<'c> {
@@ -27,9 +26,9 @@ impl<'c> SizeLimit<'c> {
         Ok(Self { client, topic, desired: desired.or(current), current })
     }
 
-    /// Call it before a message is published.
-    pub async fn make_room(&mut self, record: &Record) -> anyhow::Result<()> {
-        if record.payload_bytes() > self.current.map_or(limits::MESSAGE_BYTES_DEFAULT, MessageBytes::get) {
+    /// Call it before a message with this size is published.
+    pub async fn make_room(&mut self, payload_bytes: usize) -> anyhow::Result<()> {
+        if payload_bytes > self.current.map_or(limits::MESSAGE_BYTES_DEFAULT, MessageBytes::get) {
             self.set(Some((limits::MESSAGE_BYTES_MAX as u64).try_into()?)).await?;
         }
         Ok(())

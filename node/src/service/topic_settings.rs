@@ -21,13 +21,13 @@ const RETENTION_BYTES: &str = "retention.bytes";
 const COMPACT_RULES: &str = "hcube.compact-rules";
 
 /// Kafka's default for `max.message.bytes`.
-pub(super) const BATCH_BYTES_DEFAULT: usize = MESSAGE_BYTES_DEFAULT + 12;
+pub(crate) const BATCH_BYTES_DEFAULT: usize = MESSAGE_BYTES_DEFAULT + 12;
 /// Room for a list of all replicas of the largest topic.
 const VALUE_BYTES_MAX: usize = 64 << 10;
 const NEVER: &str = "9223372036854775807";
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum ValueKind {
+pub(crate) enum ValueKind {
     Boolean,
     /// With the smallest value.
     Int(i32),
@@ -147,12 +147,19 @@ fn invalid(name: &str, detail: String) -> Problem {
 /// The kind and the default of a setting.
 fn known(name: &str) -> Result<(ValueKind, &'static str), Problem> {
     let found = KNOWN.iter().find(|(known, ..)| *known == name).map(|(_, kind, default)| (*kind, *default));
-    found.ok_or_else(|| invalid(name, format!("topics have no setting {name:?}")))
+    found.ok_or_else(|| {
+        invalid(
+            name,
+            format!(
+                "topics have no setting {name:?}; the names are those of Kafka, such as {CLEANUP_POLICY}"
+            ),
+        )
+    })
 }
 
 /// A setting with its current value.
 #[derive(Debug)]
-pub(super) struct DescribedSetting {
+pub(crate) struct DescribedSetting {
     pub name: &'static str,
     pub kind: ValueKind,
     pub value: String,
@@ -168,7 +175,7 @@ impl DescribedSetting {
 
 /// Whether a topic got `compact` from a version that accepted messages without a key and deleted records. It still does, until
 /// its policy is set again.
-pub(super) fn is_exempt_from_compact_rules(meta: &Meta, name: &Name) -> bool {
+pub(crate) fn is_exempt_from_compact_rules(meta: &Meta, name: &Name) -> bool {
     meta.topic(name).is_some_and(|topic| lacks_compact_rules(meta.annotations(topic.id)))
 }
 
@@ -178,7 +185,7 @@ fn lacks_compact_rules(annotations: &Annotations) -> bool {
 
 /// The settings that were given to a topic.
 #[derive(Debug, Clone, Default)]
-pub(super) struct TopicSettings(Annotations);
+pub(crate) struct TopicSettings(Annotations);
 
 impl TopicSettings {
     pub fn new(StoredSettings { retention, annotations }: StoredSettings) -> Self {
@@ -209,6 +216,31 @@ impl TopicSettings {
             !([RETENTION_MS, RETENTION_BYTES].contains(&name.as_str()) && is_exact(value))
         });
         StoredSettings { retention, annotations: self.0 }
+    }
+
+    /// Applies changes to stored settings. Without any, these stay exactly as they are.
+    ///
+    /// # Errors
+    /// Those of [`Self::set`].
+    pub fn change<'c>(
+        stored: StoredSettings,
+        changes: impl ExactSizeIterator<Item = (&'c String, Option<&'c str>)>,
+    ) -> Result<StoredSettings, Problem> {
+        if changes.len() == 0 {
+            return Ok(stored);
+        }
+        let mut settings = Self::new(stored);
+        for (name, value) in changes {
+            settings.set(name, value)?;
+        }
+        Ok(settings.stored())
+    }
+
+    /// The settings for which the HTTP API has no field of their own.
+    pub fn others(self) -> Annotations {
+        let mut others = self.stored().annotations;
+        others.retain(|name, _| name != MESSAGE_BYTES && known(name).is_ok());
+        others
     }
 
     /// Negative numbers stand for no limit. A retention is at least 1.

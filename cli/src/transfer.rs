@@ -1,0 +1,40 @@
+//! What backups, restores and copies share: they move all that clients of either protocol can see of a topic.
+
+pub mod groups;
+pub mod message;
+pub mod size_limit;
+pub mod snapshot;
+pub mod writer;
+
+use std::collections::BTreeMap;
+
+use hcube_api::topics::{NewTopic, Partitions, RetentionPolicy};
+use serde::{Deserialize, Serialize};
+
+/// The messages of a partition that were read. Their offsets have no gaps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadPartition {
+    pub partition: u16,
+    pub first_offset: u64,
+    pub messages: u64,
+}
+
+impl ReadPartition {
+    /// The offset of the same message in a topic that has only these, from offset 0 on.
+    pub fn translate(&self, offset: u64) -> u64 {
+        offset.saturating_sub(self.first_offset).min(self.messages)
+    }
+}
+
+/// The settings for a topic like another one, without the size limit.
+pub fn new_topic(
+    partitions: usize,
+    retention: RetentionPolicy,
+    settings: &BTreeMap<String, String>,
+) -> anyhow::Result<NewTopic> {
+    let mut new = NewTopic::default();
+    new.partitions = Partitions::try_from(u16::try_from(partitions)?)?;
+    new.retention = retention;
+    new.settings.clone_from(settings);
+    Ok(new)
+}

@@ -1,0 +1,124 @@
+//! Publishes messages with their times, each once and in the order of its partition.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_api::Code;
+use hcube_api::topics::MessageBytes;
+use hcube_cli_common::output::{Output, message_count};
+use hcube_client::{Client, Name};
+use hcube_core::limits::BATCH_RECORDS_MAX;
+use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
+
+use super::size_limit::SizeLimit;
+
+/// Size of a batch, unless it has a single message. It is within the default of Kafka's consumers.
+const BATCH_BYTES: usize = 900 << 10;
+/// Bytes that are collected before they are sent.
+const BUFFER_BYTES: usize = 16 << 20;
+/// Partitions that receive their batches concurrently.
+const CONCURRENCY: usize = 16;
+
+pub struct TopicWriter<'w> {
+    client: &'w Client,
+    topic: &'w Name,
+    limit: SizeLimit<'w>,
+    producer: BatchProducer,
+    partitions: BTreeMap<u16, PartitionWriter>,
+    buffered_bytes: usize,
+}
+
+#[derive(Default)]
+struct PartitionWriter {
+    /// With their sizes.
+    records: Vec<(ExactRecord, usize)>,
+    sequence: u64,
+    without_time: u64,
+}
+
+impl<'w> TopicWriter<'w> {
+    /// `limit` replaces the size limit of the topic, unless it is `None`.
+    pub async fn new(
+        client: &'w Client,
+        topic: &'w Name,
+        limit: Option<MessageBytes>,
+    ) -> anyhow::Result<Self> {
+        let limit = SizeLimit::new(client, topic, limit).await?;
+        let publisher = client.register_publisher(None).await?;
+        let producer = BatchProducer { id: publisher.producer_id, epoch: publisher.epoch, sequence: 0 };
+        Ok(Self { client, topic, limit, producer, partitions: BTreeMap::new(), buffered_bytes: 0 })
+    }
+
+    pub async fn add(&mut self, partition: u16, record: ExactRecord) -> anyhow::Result<()> {
+        let plain = record.to_record();
+        self.limit.make_room(plain.payload_bytes()).await?;
+        // Kafka's format needs up to 24 bytes more than hcube's.
+        let bytes = plain.encoded_bytes() + 24;
+        self.partitions.entry(partition).or_default().records.push((record, bytes));
+        self.buffered_bytes += bytes + size_of::<ExactRecord>();
+        if self.buffered_bytes >= BUFFER_BYTES { self.flush().await } else { Ok(()) }
+    }
+
+    /// Waits until all messages are acknowledged.
+    pub async fn finish(mut self, output: &Output) -> anyhow::Result<()> {
+        self.flush().await?;
+        if let count @ 1.. = self.partitions.values().map(|partition| partition.without_time).sum() {
+            output.info(format_args!(
+                "{}: {} got the present time; to keep one, all peers need this version, and the message less than 10 MiB",
+                self.topic,
+                message_count(count)
+            ));
+        }
+        self.limit.finish().await
+    }
+
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        self.buffered_bytes = 0;
+        let (client, topic, producer) = (self.client, self.topic, self.producer);
+        let flushes = self
+            .partitions
+            .iter_mut()
+            .map(|(partition, writer)| writer.flush(client, (topic, *partition), producer));
+        stream::iter(flushes).buffer_unordered(CONCURRENCY).try_collect().await
+    }
+}
+
+impl PartitionWriter {
+    async fn flush(
+        &mut self,
+        client: &Client,
+        (topic, partition): (&Name, u16),
+        producer: BatchProducer,
+    ) -> anyhow::Result<()> {
+        let mut rest = std::mem::take(&mut self.records).into_iter().peekable();
+        while let Some((first, mut bytes)) = rest.next() {
+            let mut records = vec![first];
+            while records.len() < BATCH_RECORDS_MAX as usize
+                && let Some((record, more)) = rest.next_if(|(_, more)| bytes + more <= BATCH_BYTES)
+            {
+                records.push(record);
+                bytes += more;
+            }
+            let producer = BatchProducer { sequence: self.sequence, ..producer };
+            let mut stored = Batch::build_exact(producer, &records).ok();
+            if let Some(batch) = &stored {
+                match client.publish_batch(topic, partition, batch).await {
+                    // Peers of earlier versions do not accept the format.
+                    Err(error) if error.code() == Some(Code::InvalidBatch) => stored = None,
+                    published => drop(published?),
+                }
+            }
+            let batch = if let Some(batch) = stored {
+                batch
+            } else {
+                let plain: Vec<Record> = records.iter().map(ExactRecord::to_record).collect();
+                let batch = Batch::build(producer, &plain)?;
+                client.publish_batch(topic, partition, &batch).await?;
+                self.without_time += u64::from(batch.records_count());
+                batch
+            };
+            self.sequence = batch.sequence_after(self.sequence, batch.records_count());
+        }
+        Ok(())
+    }
+}
