@@ -24,6 +24,7 @@ mod record;
 mod response;
 pub(crate) mod router;
 mod subscribe;
+mod times;
 mod topics;
 mod upgrade;
 

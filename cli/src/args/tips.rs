@@ -224,7 +224,7 @@ mod tests {
             ("hcube config set endpoint a", "HCUBE_ENDPOINT"),
             ("hcube cluster config", "hcube node run"),
             ("hcube update", "Upgrade"),
-            ("hcube topic mv a b", "consumer groups"),
+            ("hcube topic mv a b", "hcube topic copy"),
             ("hcube help no-leader", "hcube explain no-leader"),
         ] {
             let error = error(line).to_string();

@@ -46,7 +46,6 @@ use crate::failpoints::{self, Failpoint};
 use crate::ids::ProducerId;
 use crate::{feature, limits};
 
-pub use self::exact::ExactRecord;
 use self::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, RecordReader};
 use self::plain::{read_record, skip_record, write_record};
 pub use self::timestamps::greatest_timestamp_ms;
@@ -101,6 +100,19 @@ impl Record {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.key.as_ref().map_or(0, Bytes::len) + headers + self.value.len()
     }
+}
+
+/// A record as a Kafka client receives it. Unlike a [`Record`], it has a time, null values, and headers with any name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExactRecord {
+    /// In milliseconds since 1970, or [`kafka::NO_TIMESTAMP`].
+    pub timestamp_ms: i64,
+    /// `None` for null, here and below.
+    pub key: Option<Bytes>,
+    /// The payload.
+    pub value: Option<Bytes>,
+    /// Names and values.
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
 /// The producer of a batch, used for deduplication. Sequence numbers count records per producer and partition, from

@@ -2,7 +2,6 @@
 
 mod encode;
 mod merge;
-mod times;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +17,10 @@ use http::HeaderName;
 use http::header::ACCEPT;
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::times::Times;
 use super::body::Response;
 use super::context::RequestContext;
 use super::subscribe;
+use super::times::Times;
 use crate::service::broker::BrokerClient;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::shutting_down;

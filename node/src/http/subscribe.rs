@@ -21,8 +21,8 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::body::{Body, Response};
 use super::context::RequestContext;
-use super::pull::Times;
 use super::response;
+use super::times::Times;
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::{not_ready, shutting_down, unknown_topic};

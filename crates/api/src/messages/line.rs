@@ -299,7 +299,7 @@ mod tests {
         for field in fields.keys().filter(|field| *field != "value") {
             assert!(parse(&format!("{{\"value\":1,\"{field}\":null}}")).is_ok(), "{field}");
         }
-        assert_eq!(fields.len(), 9);
+        assert_eq!(fields.len(), 10);
     }
 
     #[test]

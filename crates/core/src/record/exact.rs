@@ -4,22 +4,10 @@ use bytes::Bytes;
 
 use super::kafka::{self, KafkaBatch, TimeSource};
 use super::{
-    Batch, BatchError, BatchProducer, CheckedRecords, HEADER_BYTES, NULL_VALUE, NULL_VALUE_HEADER, Record,
+    Batch, BatchError, BatchProducer, CheckedRecords, ExactRecord, HEADER_BYTES, NULL_VALUE,
+    NULL_VALUE_HEADER, Record,
 };
 use crate::limits::LARGE_BATCH_BYTES_MAX;
-
-/// A record as a Kafka client receives it. Unlike a [`Record`], it has a time, null values, and headers with any name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExactRecord {
-    /// In milliseconds since 1970, or [`kafka::NO_TIMESTAMP`].
-    pub timestamp_ms: i64,
-    /// `None` for null, here and below.
-    pub key: Option<Bytes>,
-    /// The payload.
-    pub value: Option<Bytes>,
-    /// Names and values.
-    pub headers: Vec<(Bytes, Option<Bytes>)>,
-}
 
 impl ExactRecord {
     /// The record that Kafka clients receive for one of hcube.

@@ -12,10 +12,10 @@ use hcube_api::{Problem, json};
 use hcube_core::meta::Topic;
 use http::{HeaderName, StatusCode};
 
-use super::Times;
 use super::merge::{MergeItem, merge};
 use crate::http::body::{Body, Response};
 use crate::http::response;
+use crate::http::times::Times;
 use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
 use crate::service::reader::TopicChunk;

@@ -7,7 +7,7 @@ use hcube_api::messages::frames::BatchFrame;
 use crate::service::reader::TopicChunk;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::http) enum Times {
+pub(super) enum Times {
     Leader,
     /// With the setting of the topic.
     Producer {
