@@ -164,7 +164,7 @@ spec:
           severity: warning
         annotations:
           summary: '{{ $labels.namespace }}/{{ $labels.pod }} has {{ $value }} files per slot'
-          description: 'The disk is too slow to compact files while clients publish. Use a faster volume, or add peers.'
+          description: 'The disk is too slow to write sorted files while clients publish. Use a faster volume, or add peers.'
           runbook_url: docs/runbooks.md#hypercubemergingbehind
       - alert: HypercubeDeletedRecords
         expr: max by (namespace, hypercube, pod) (hcube_deleted_records_bytes) > 20e9
@@ -173,7 +173,7 @@ spec:
           severity: warning
         annotations:
           summary: 'deleted records use {{ $value | humanize1024 }}B on the volume of {{ $labels.namespace }}/{{ $labels.pod }}'
-          description: 'Compaction frees this space. If it fails, the log of the pod has "compaction failed" with the cause, such as a full disk or a damaged file.'
+          description: 'A merge frees this space. If it fails, the log of the pod has "flush failed" with the cause, such as a full disk or a damaged file.'
           runbook_url: docs/runbooks.md#hypercubedeletedrecords
       - alert: HypercubeClockOff
         expr: max by (namespace, hypercube, pod) (abs(hcube_clock_offset_seconds)) > 10

@@ -106,7 +106,7 @@ pub(crate) enum Queue {
     Log,
     /// Reads for the reader threads.
     Reads,
-    /// Compactions, received records and file removals for the maintenance thread.
+    /// Flushes, received records and file removals for the maintenance thread.
     Maintenance,
 }
 
@@ -181,7 +181,7 @@ impl Metrics {
         r.register("wal_queue", "Writes waiting for the log thread", self.wal_queue.clone());
         r.register("core_queue", "Events waiting for the core thread", self.core_queue.clone());
         r.register("read_queue", "Disk reads waiting for a thread", self.read_queue.clone());
-        r.register("maintenance_queue", "Compactions, received snapshots and file removals waiting for the maintenance thread", self.maintenance_queue.clone());
+        r.register("maintenance_queue", "Flushes, received snapshots and file removals waiting for the maintenance thread", self.maintenance_queue.clone());
         r.register("groups", "Raft groups with a replica on this peer", self.shards.clone());
         r.register("groups_led", "Raft groups led by this peer", self.shards_led.clone());
         r.register("groups_without_leader", "Raft groups on this peer without a known leader", self.shards_without_leader.clone());

@@ -16,7 +16,7 @@ use serde_json::json;
 const MESSAGE_BYTES: usize = 256 << 10;
 /// Less than the largest message, which includes the header `content-type`.
 const LARGE_MESSAGE_BYTES: usize = 1000 << 10;
-/// Room for six segments of `hcube local` (16 MiB each), so that compaction into sorted files starts.
+/// Room for six segments of `hcube local` (16 MiB each), so that flushes into sorted files start.
 const SMALL_MIB: u32 = 100;
 const LARGE_MIB: u32 = 200;
 

@@ -145,8 +145,8 @@ pub enum Event {
     Fetched { shard: ShardId, token: u64, entries: Option<Vec<Bytes>> },
     /// Result of an [`Action::Read`].
     ReadDone { token: ReadToken, result: Result<Vec<StoredBatch>, ReadError> },
-    /// Result of an [`Action::Compact`].
-    Compacted { shard: ShardId, result: Result<Compacted, String> },
+    /// Result of an [`Action::Flush`].
+    Flushed { shard: ShardId, result: Result<Flushed, String> },
     /// This sorted file pins a log segment that holds little live data. Its batches should be copied, so that the
     /// segment can be deleted.
     UnderusedSegment(SortedFileId),
@@ -193,8 +193,8 @@ pub enum Action {
     Read { token: ReadToken, plan: ReadPlan },
     /// Read log entries for a follower, then report [`Event::Fetched`].
     Fetch(Fetch),
-    /// Move records into a sorted file and encode the state that refers to it, then report [`Event::Compacted`].
-    Compact(Compaction),
+    /// Move records into a sorted file and encode the state that refers to it, then report [`Event::Flushed`].
+    Flush(Flush),
     /// Append records of another replica to a sorted file, then report [`Event::Received`].
     Receive {
         /// The file. The first call creates it.
@@ -241,10 +241,10 @@ pub enum BatchSource {
     File { file: SortedFileMeta, end: u64, newest_ms: u64 },
 }
 
-/// A compaction of a shard's log up to an index. It moves records into a sorted file and encodes the shard's state at
+/// A flush of a shard's log up to an index. It moves records into a sorted file and encodes the shard's state at
 /// that index.
 #[derive(Clone)]
-pub struct Compaction {
+pub struct Flush {
     pub shard: ShardId,
     pub index: u64,
     /// The state at this index.
@@ -252,7 +252,7 @@ pub struct Compaction {
     /// The file to write, if there are any inputs.
     pub file: SortedFileId,
     /// Records to write to the file, by partition and offset.
-    pub inputs: Vec<CompactionInput>,
+    pub inputs: Vec<FlushInput>,
     /// Files that this one replaces: all their records are in `inputs`.
     pub merged: BTreeSet<SortedFileId>,
 }
@@ -266,7 +266,7 @@ pub enum ShardState {
 
 /// Consecutive records of a partition to write to a sorted file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CompactionInput {
+pub struct FlushInput {
     pub partition: PartitionId,
     /// Offset of the first record.
     pub first: u64,
@@ -275,9 +275,9 @@ pub struct CompactionInput {
     pub source: BatchSource,
 }
 
-/// Result of a [`Compaction`].
+/// Result of a [`Flush`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Compacted {
+pub struct Flushed {
     /// The new file, if there was anything to write.
     pub file: Option<SortedFileMeta>,
     /// The encoded state. All its records are in sorted files.
@@ -286,13 +286,13 @@ pub struct Compacted {
     pub files: BTreeSet<SortedFileId>,
 }
 
-impl std::fmt::Debug for Compaction {
+impl std::fmt::Debug for Flush {
     /// Leaves out the state, which can be very large.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { shard, index, file, inputs, merged, .. } = self;
         write!(
             f,
-            "Compaction {{ shard: {shard}, index: {index}, file: {file}, inputs: {inputs:?}, merged: {merged:?} }}"
+            "Flush {{ shard: {shard}, index: {index}, file: {file}, inputs: {inputs:?}, merged: {merged:?} }}"
         )
     }
 }

@@ -1,4 +1,4 @@
-//! Selection of the sorted files to merge (size-tiered compaction).
+//! Selection of the sorted files to merge (by size tiers).
 //!
 //! Once there are enough files of similar size, they are merged into one. So the number of files grows only with the
 //! logarithm of the data, and each record is rewritten a few times. Files with many deleted records are rewritten to

@@ -6,7 +6,7 @@
 //!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes, `coordinator` passes on those
 //!   for Kafka's groups.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
-//!   installs snapshots, `compaction` moves records from the log to sorted files, `retention` deletes them.
+//!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them.
 //! - `tick` runs all periodic work.
 
 mod addresses;
@@ -15,10 +15,10 @@ mod call;
 mod calls;
 mod clock;
 mod coalesce;
-mod compaction;
 mod conf_step;
 mod consumer_groups;
 mod coordinator;
+mod flush;
 mod force_recovery;
 mod forward;
 mod leader;
@@ -53,9 +53,9 @@ use crate::{Action, Config, Event, Frame, Now};
 use calls::{Call, CallId, Calls, Origin};
 use clock::Clocks;
 use coalesce::Coalescer;
-use compaction::CompactionQueue;
 use consumer_groups::{GroupKey, GroupQueue};
 use coordinator::CoordinatedPartitions;
+use flush::FlushQueue;
 pub use force_recovery::recovered_in_epoch;
 use membership::MembershipState;
 use pipeline::Pipelines;
@@ -100,7 +100,7 @@ pub struct Peer {
     links: BTreeMap<NodeId, u32>,
     /// Nodes whose link broke recently, with the tick.
     broken_links: BTreeMap<NodeId, u64>,
-    compactions: CompactionQueue,
+    flushes: FlushQueue,
     searches: LogStartSearches,
     staging: BTreeMap<ShardId, Staging>,
     /// Bytes of records that catching up may still fetch in this tick.
@@ -164,8 +164,8 @@ impl Peer {
                     self.full_disk_bytes_left = self.config.full_disk_publish_bytes;
                 }
                 self.disk_full = full;
-                self.compactions.request(pressure);
-                self.start_next_compaction();
+                self.flushes.request(pressure);
+                self.start_next_flush();
             }
             Event::Fetched { shard, token, entries } => self.shards.fetched(shard, token, entries),
             Event::ReadDone { token, result } => {
@@ -173,7 +173,7 @@ impl Peer {
                     self.read_done(token, result);
                 }
             }
-            Event::Compacted { shard, result } => self.compacted(shard, result),
+            Event::Flushed { shard, result } => self.flushed(shard, result),
             Event::UnderusedSegment(file) => self.rewrite_file(file),
             Event::Received { file, result } => self.received(file, result),
             Event::Coordinator(output) => self.coordinator_output(output),
@@ -228,7 +228,7 @@ impl Peer {
     fn process_ready(&mut self, ready: Ready) {
         self.send_raft(ready.messages);
         if let Some(write) = ready.write {
-            self.compactions.assign_write(write.number);
+            self.flushes.assign_write(write.number);
             self.actions.push(Action::Write(write));
         }
         for restored in ready.restored {

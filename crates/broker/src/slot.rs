@@ -278,11 +278,11 @@ impl SlotStateMachine {
         self.partitions.values().any(|partition| partition.chunks().next_back().is_some_and(in_log))
     }
 
-    /// Updates the locations after a compaction moved all records up to `index` of the log, and those of the files
+    /// Updates the locations after a flush moved all records up to `index` of the log, and those of the files
     /// `merged`, to `file`. `file` is `None` if there were no records.
-    pub fn compacted(&mut self, index: u64, merged: &BTreeSet<SortedFileId>, file: Option<SortedFileId>) {
+    pub fn flushed(&mut self, index: u64, merged: &BTreeSet<SortedFileId>, file: Option<SortedFileId>) {
         for partition in self.partitions.values_mut() {
-            partition.compacted(index, merged, file);
+            partition.flushed(index, merged, file);
         }
     }
 

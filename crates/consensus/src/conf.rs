@@ -41,7 +41,7 @@ impl ConfHistory {
     }
 
     /// Moves the base to a higher index.
-    pub fn compact(&mut self, index: u64) {
+    pub fn flush(&mut self, index: u64) {
         while let Some((_, conf)) = self.above.pop_front_if(|(changed_at, _)| *changed_at <= index) {
             self.base = conf;
         }
@@ -103,9 +103,9 @@ mod tests {
         history.push(5, conf(&[1, 2]));
         history.push(8, conf(&[1, 2, 3]));
         assert_eq!([4, 5, 7, 8, 9].map(|index| history.at(index).voters.len()), [1, 2, 2, 3, 3]);
-        history.compact(7);
+        history.flush(7);
         assert_eq!([7, 8].map(|index| history.at(index).voters.len()), [2, 3]);
-        history.compact(8);
+        history.flush(8);
         assert_eq!((history.at(8), history.latest()), (&conf(&[1, 2, 3]), &conf(&[1, 2, 3])));
     }
 

@@ -64,8 +64,8 @@ pub(crate) struct Shard {
     applied: u64,
     confs: ConfHistory,
     pending_writes: VecDeque<PendingWrite>,
-    /// Base of a compaction, to be included in the next write.
-    compaction: Option<Base>,
+    /// Base of a flush, to be included in the next write.
+    flush: Option<Base>,
     /// Makes this replica the sole voter with the next write.
     forcing: Option<Forced>,
     reported: Option<(Role, StateRole)>,
@@ -88,7 +88,7 @@ impl Shard {
             applied,
             confs: ConfHistory::new(conf),
             pending_writes: VecDeque::new(),
-            compaction: None,
+            flush: None,
             forcing: None,
             reported: None,
             timeout_drawn_for: None,
@@ -277,11 +277,11 @@ impl Shard {
             self.force(forced, output);
             sync = true;
         }
-        // The commit index that permits a compaction must be written before its base.
-        if self.commits.must_be_written() || self.compaction.is_some() {
+        // The commit index that permits a flush must be written before its base.
+        if self.commits.must_be_written() || self.flush.is_some() {
             self.write_commit(output);
         }
-        if let Some(base) = self.compaction.take() {
+        if let Some(base) = self.flush.take() {
             output.ops.push(Op::Base { shard: self.id, replica: self.replica, base });
             sync = true;
         }

@@ -308,9 +308,9 @@ impl Shards {
         self.shards.get(&shard)?.locate(index)
     }
 
-    /// Compacts the log up to an applied index. `data` is the state at exactly that index.
-    pub fn compact(&mut self, shard: ShardId, index: u64, data: SnapshotData) {
-        self.with(shard, |shard| shard.compact(index, data));
+    /// Flushes the log up to an applied index. `data` is the state at exactly that index.
+    pub fn flush(&mut self, shard: ShardId, index: u64, data: SnapshotData) {
+        self.with(shard, |shard| shard.flush(index, data));
     }
 
     /// Returns the result of a [`crate::Fetch`]. `None` if the entries could not be read.
@@ -407,6 +407,6 @@ pub struct Indexes {
     pub commit: u64,
     /// The last entry output to be applied.
     pub applied: u64,
-    /// The last compacted entry.
+    /// The last flushed entry.
     pub base: u64,
 }

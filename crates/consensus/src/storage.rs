@@ -182,11 +182,8 @@ impl Store {
     }
 
     /// Moves the base to an applied index. Later entries are kept.
-    pub fn compact(&mut self, index: u64, term: u64, conf: ConfState, snapshot: SnapshotData) {
-        assert!(
-            index >= self.base_index && index <= self.last(),
-            "the compaction index must be within the log"
-        );
+    pub fn flush(&mut self, index: u64, term: u64, conf: ConfState, snapshot: SnapshotData) {
+        assert!(index >= self.base_index && index <= self.last(), "the flush index must be within the log");
         let gone = usize::try_from(index - self.base_index).expect("the log's tail fits in memory");
         self.metas.drain(..gone);
         while self.cache.len() > self.metas.len() {
@@ -219,7 +216,7 @@ impl Store {
         self.metas.get_mut(at)
     }
 
-    /// Position of an entry in `metas`, or `None` if it is compacted.
+    /// Position of an entry in `metas`, or `None` if it is flushed.
     fn meta_position(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.base_index + 1)?).ok()
     }

@@ -29,7 +29,7 @@ pub struct Config {
     /// Size of new segments: a multiple of 512, from 4 KiB to 2 GiB. Existing segments keep their size.
     pub segment_bytes: u64,
     /// Sealed segments beyond this number, plus those that the shards' states need, make [`Log::pressure`] request
-    /// compaction.
+    /// flush.
     pub sealed_segments_target: usize,
 }
 
@@ -187,7 +187,7 @@ impl<D: Disk> Log<D> {
 
     /// The shards whose entries pin the oldest sealed segments beyond the target.
     ///
-    /// The caller compacts each of them: it writes a sorted file and an [`Op::Base`], then calls [`Log::reclaim`].
+    /// The caller flushes each of them: it writes a sorted file and an [`Op::Base`], then calls [`Log::reclaim`].
     #[must_use]
     pub fn pressure(&self) -> Vec<ShardId> {
         let Some(last) = self.excess_segments().checked_sub(1) else { return Vec::new() };

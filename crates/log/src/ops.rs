@@ -40,7 +40,7 @@ pub struct LogPosition {
     pub length: u32,
 }
 
-/// The compacted part of a shard: everything up to `index` is in `state` and `files`.
+/// The flushed part of a shard: everything up to `index` is in `state` and `files`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Base {
     /// The last index that `state` includes; 0 in a new shard.
@@ -53,7 +53,7 @@ pub struct Base {
     pub state: Bytes,
     /// The sorted files that hold the records at or below `index`.
     pub files: Vec<SortedFileMeta>,
-    /// Keep the entries above `index` (after a compaction), or drop all entries (after a snapshot).
+    /// Keep the entries above `index` (after a flush), or drop all entries (after a snapshot).
     pub keep_tail: bool,
 }
 

@@ -11,11 +11,11 @@ pub struct EventCounters {
     pub crashes: u64,
     /// Torn bytes that were removed from logs.
     pub torn_bytes: u64,
-    /// Compactions into sorted files.
-    pub compactions: u64,
-    /// Compactions that left batches in log segments.
+    /// Flushes into sorted files.
+    pub flushes: u64,
+    /// Flushes that left batches in log segments.
     pub left_in_segments: u64,
-    /// Compactions that merged files.
+    /// Flushes that merged files.
     pub merges: u64,
     /// Files reported for a rewrite because they pinned an underused segment.
     pub underused_segments: u64,

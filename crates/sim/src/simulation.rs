@@ -45,7 +45,7 @@ pub(crate) enum ScheduledEvent {
     CompleteWrites,
     /// A full disk is checked again.
     CheckFullDisk,
-    /// A read, compaction or similar job is executed.
+    /// A read, flush or similar job is executed.
     Storage(Job),
     Event(Event),
     /// The coordinator handles its inputs.

@@ -104,8 +104,8 @@ fn acknowledged_records_survive_all_faults() {
         sum(|r| r.mixed_assignments),
     );
     println!(
-        "  storage: {} compactions, {} with pinned segments, {} with merged files, {} underused segments, {} batches received by restoring replicas, {} deleted segments, {} log fetches",
-        sum(|r| r.events.compactions),
+        "  storage: {} flushes, {} with pinned segments, {} with merged files, {} underused segments, {} batches received by restoring replicas, {} deleted segments, {} log fetches",
+        sum(|r| r.events.flushes),
         sum(|r| r.events.left_in_segments),
         sum(|r| r.events.merges),
         sum(|r| r.events.underused_segments),
@@ -121,7 +121,7 @@ fn acknowledged_records_survive_all_faults() {
     let happened: [(&str, Count); 28] = [
         ("batches in Kafka's format", |r| r.kafka_batches),
         ("pipelined batches", |r| r.pipelined),
-        ("compactions", |r| r.events.compactions),
+        ("flushes", |r| r.events.flushes),
         ("pinned segments", |r| r.events.left_in_segments),
         ("merges of files", |r| r.events.merges),
         ("underused segments", |r| r.events.underused_segments),

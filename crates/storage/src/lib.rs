@@ -1,4 +1,4 @@
-//! Executes the disk operations of a peer: reads, compactions and the storage of received records. Shared by the node
+//! Executes the disk operations of a peer: reads, flushes and the storage of received records. Shared by the node
 //! and the simulator.
 //!
 //! All operations are synchronous. A [`Storage`] can be shared between threads. It holds locks only to look up open
@@ -16,9 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use hcube_broker::command::{PartitionId, batch_of};
 use hcube_broker::request::StoredBatch;
-use hcube_broker::{
-    BatchSource, Compacted, Compaction, CompactionInput, ReadError, ReadPlan, ReceiveError, ShardState,
-};
+use hcube_broker::{BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState};
 use hcube_consensus::Fetch;
 use hcube_core::record::Batch;
 use hcube_log::disk::{Disk, is_full};
@@ -72,7 +70,7 @@ impl<D: Disk> Storage<D> {
         }
     }
 
-    /// Sets the average batch size from which compactions leave batches in pinned log segments instead of copying them.
+    /// Sets the average batch size from which flushes leave batches in pinned log segments instead of copying them.
     #[must_use]
     pub fn with_min_pinned_batch_bytes(mut self, bytes: u64) -> Self {
         self.min_pinned_batch_bytes = bytes;
@@ -123,35 +121,31 @@ impl<D: Disk> Storage<D> {
         fetch.positions.iter().map(|position| self.reader.read(*position).ok()).collect()
     }
 
-    /// Writes the records of a compaction to a durable sorted file and encodes the state. Where possible, the file only
+    /// Writes the records of a flush to a durable sorted file and encodes the state. Where possible, the file only
     /// refers to batches in log segments and pins these segments.
     ///
     /// `throttle` is called with the number of bytes before each write, and may block.
     ///
     /// # Errors
     /// If a record is damaged or cannot be read, or the file cannot be written. Then the file does not exist.
-    pub fn compact(
-        &self,
-        compaction: Compaction,
-        mut throttle: impl FnMut(u64),
-    ) -> Result<Compacted, String> {
-        let file = if compaction.inputs.is_empty() {
+    pub fn flush(&self, flush: Flush, mut throttle: impl FnMut(u64)) -> Result<Flushed, String> {
+        let file = if flush.inputs.is_empty() {
             None
         } else {
-            Some(self.write(&compaction, &mut throttle).map_err(|error| error.to_string())?)
+            Some(self.write(&flush, &mut throttle).map_err(|error| error.to_string())?)
         };
-        let Compaction { index, state, merged, .. } = compaction;
+        let Flush { index, state, merged, .. } = flush;
         Ok(match state {
-            ShardState::Metadata(meta) => Compacted { file, state: meta.encode(), files: BTreeSet::new() },
+            ShardState::Metadata(meta) => Flushed { file, state: meta.encode(), files: BTreeSet::new() },
             ShardState::Slot(mut slot) => {
-                slot.compacted(index, &merged, file.map(|file| file.id));
-                Compacted { file, state: slot.encode(), files: slot.files() }
+                slot.flushed(index, &merged, file.map(|file| file.id));
+                Flushed { file, state: slot.encode(), files: slot.files() }
             }
         })
     }
 
-    fn write(&self, compaction: &Compaction, throttle: &mut impl FnMut(u64)) -> io::Result<SortedFileMeta> {
-        let Compaction { file, inputs, .. } = compaction;
+    fn write(&self, flush: &Flush, throttle: &mut impl FnMut(u64)) -> io::Result<SortedFileMeta> {
+        let Flush { file, inputs, .. } = flush;
         let merged = inputs.iter().filter(|input| matches!(input.source, BatchSource::File { .. }));
         self.check_space(merged.map(|input| input.bytes).sum())?;
         let segments = pinned::segments_to_pin(inputs, &self.reader, self.min_pinned_batch_bytes);
@@ -161,7 +155,7 @@ impl<D: Disk> Storage<D> {
                 return Ok(written);
             }
         }
-        // Compactions are retried while the disk is full. Fail before writing anything.
+        // Flushes are retried while the disk is full. Fail before writing anything.
         self.check_space(inputs.iter().map(|input| input.bytes).sum())?;
         let rows = inputs.iter().flat_map(|input| self.rows(input)).map(|row| {
             let (row, _) = row?;
@@ -175,7 +169,7 @@ impl<D: Disk> Storage<D> {
     fn write_index(
         &self,
         file: SortedFileId,
-        inputs: &[CompactionInput],
+        inputs: &[FlushInput],
         segments: &BTreeSet<u64>,
         throttle: &mut impl FnMut(u64),
     ) -> io::Result<SortedFileMeta> {
@@ -183,7 +177,7 @@ impl<D: Disk> Storage<D> {
             let (row, position) = row?;
             let pinned =
                 position.and_then(|position| pinned::batch_position(position, row.batch.len(), segments));
-            // References are small. Throttling them would only make the compaction longer and delay more publishes.
+            // References are small. Throttling them would only make the flush longer and delay more publishes.
             if pinned.is_none() {
                 throttle(row.batch.len() as u64);
             }
@@ -199,7 +193,7 @@ impl<D: Disk> Storage<D> {
     /// The batches of an input, with their log positions if they are in the log.
     fn rows(
         &self,
-        input: &CompactionInput,
+        input: &FlushInput,
     ) -> impl Iterator<Item = io::Result<(Row, Option<LogPosition>)>> + use<D> {
         let (topic, partition) = input.partition;
         let single_row = |batch: Result<StoredBatch, ReadError>, position| {

@@ -1,13 +1,13 @@
 //! Log segments that sorted files pin to avoid copying batches.
 //!
-//! A compaction copies batches from the log to a sorted file. If a segment has many batches of the shard, the sorted
+//! A flush copies batches from the log to a sorted file. If a segment has many batches of the shard, the sorted
 //! file instead refers to them in the segment, and a hard link keeps ("pins") the segment after the log has released
 //! it. When little of a pinned segment is live, its files are rewritten to free the space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use hcube_broker::{BatchSource, CompactionInput};
+use hcube_broker::{BatchSource, FlushInput};
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{self, PinnedBatch, PinnedSegment};
 use hcube_log::{LogPosition, LogReader, SortedFileId};
@@ -80,9 +80,9 @@ impl PinnedSegments {
     }
 }
 
-/// The log segments that a compaction should pin.
+/// The log segments that a flush should pin.
 pub(super) fn segments_to_pin<D: Disk>(
-    inputs: &[CompactionInput],
+    inputs: &[FlushInput],
     reader: &LogReader<D>,
     min_batch_bytes: u64,
 ) -> BTreeSet<u64> {

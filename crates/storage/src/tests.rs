@@ -51,27 +51,23 @@ impl Fixture {
         BatchSource::Log { base_offset, timestamp_ms, position: self.positions[i] }
     }
 
-    fn compaction(&self, generation: u64, range: std::ops::Range<usize>) -> Compaction {
-        let run = |i| CompactionInput {
-            partition: PARTITION,
-            first: 2 * i as u64,
-            bytes: 100,
-            source: self.in_log(i),
-        };
-        compaction(SHARD, generation, range.map(run).collect())
+    fn flush(&self, generation: u64, range: std::ops::Range<usize>) -> Flush {
+        let run =
+            |i| FlushInput { partition: PARTITION, first: 2 * i as u64, bytes: 100, source: self.in_log(i) };
+        flush(SHARD, generation, range.map(run).collect())
     }
 
     fn in_file(&self, generation: u64, range: std::ops::Range<usize>) -> BatchSource {
         let end = 2 * range.end as u64;
-        let compacted = self.storage.compact(self.compaction(generation, range), |_| ()).unwrap();
-        BatchSource::File { file: compacted.file.unwrap(), end, newest_ms: u64::MAX }
+        let flushed = self.storage.flush(self.flush(generation, range), |_| ()).unwrap();
+        BatchSource::File { file: flushed.file.unwrap(), end, newest_ms: u64::MAX }
     }
 }
 
-fn compaction(shard: ShardId, generation: u64, inputs: Vec<CompactionInput>) -> Compaction {
+fn flush(shard: ShardId, generation: u64, inputs: Vec<FlushInput>) -> Flush {
     let file = SortedFileId { shard, replica: ReplicaId(5), generation };
     let state = ShardState::Slot(Box::default());
-    Compaction { shard, index: 0, state, file, inputs, merged: BTreeSet::new() }
+    Flush { shard, index: 0, state, file, inputs, merged: BTreeSet::new() }
 }
 
 fn plan(from: u64, sources: Vec<BatchSource>) -> ReadPlan {
@@ -121,8 +117,8 @@ fn timestamps_from_the_future_are_lowered() {
     let read = f.storage.read(&plan(0, vec![source.clone(), f.in_log(4)])).unwrap();
     assert_eq!(timestamps(read), [0, 100, 150, 150, 400]);
     // A merge writes the right ones.
-    let input = CompactionInput { partition: PARTITION, first: 0, bytes: 100, source };
-    let merged = f.storage.compact(compaction(SHARD, 2, vec![input]), |_| ()).unwrap().file.unwrap();
+    let input = FlushInput { partition: PARTITION, first: 0, bytes: 100, source };
+    let merged = f.storage.flush(flush(SHARD, 2, vec![input]), |_| ()).unwrap().file.unwrap();
     let merged = BatchSource::File { file: merged, end, newest_ms: u64::MAX };
     assert_eq!(timestamps(f.storage.read(&plan(0, vec![merged])).unwrap()), [0, 100, 150, 150]);
 }
@@ -180,7 +176,7 @@ fn deleted_and_damaged_records_cause_different_errors() {
     let (segment, _) = f.disk.files().into_iter().find(|(path, _)| path.contains("00001.")).unwrap();
     f.disk.flip_bit(&segment, u64::from(f.positions[1].offset) + 50, 3);
     assert!(matches!(f.storage.read(&plan(2, vec![f.in_log(1)])), Err(ReadError::Failed(_))));
-    assert!(f.storage.compact(f.compaction(7, 0..3), |_| ()).is_err());
+    assert!(f.storage.flush(f.flush(7, 0..3), |_| ()).is_err());
     assert!(!f.disk.files().iter().any(|(path, _)| path.ends_with("-7.sorted")));
 }
 
@@ -240,25 +236,25 @@ fn merging_combines_files_and_drops_deleted_records() {
     let [BatchSource::File { file: first, .. }, BatchSource::File { file: second, .. }] = &sources else {
         unreachable!()
     };
-    slot.compacted(6, &BTreeSet::new(), Some(first.id));
-    slot.compacted(10, &BTreeSet::new(), Some(second.id));
+    slot.flushed(6, &BTreeSet::new(), Some(first.id));
+    slot.flushed(10, &BTreeSet::new(), Some(second.id));
     slot.apply(14, &SlotCommand::LogStart { partition: PARTITION, offset: 10 });
 
-    let run = |first, source| CompactionInput { partition: PARTITION, first, bytes: 100, source };
+    let run = |first, source| FlushInput { partition: PARTITION, first, bytes: 100, source };
     let in_log = (9..12).map(|i| run(2 * i as u64, f.in_log(i)));
     let inputs = std::iter::once(run(10, sources[1].clone())).chain(in_log).collect();
     let state = ShardState::Slot(Box::new(slot));
     let merged = BTreeSet::from([first.id, second.id]);
-    let merge = Compaction { index: 13, state, merged, ..compaction(SHARD, 3, inputs) };
-    let compacted = f.storage.compact(merge, |_| ()).unwrap();
+    let merge = Flush { index: 13, state, merged, ..flush(SHARD, 3, inputs) };
+    let flushed = f.storage.flush(merge, |_| ()).unwrap();
 
-    let file = compacted.file.unwrap();
-    assert_eq!(compacted.files, BTreeSet::from([file.id]));
+    let file = flushed.file.unwrap();
+    assert_eq!(flushed.files, BTreeSet::from([file.id]));
     assert_eq!(
         f.storage.read(&plan(10, vec![BatchSource::File { file, end: 24, newest_ms: u64::MAX }])).unwrap(),
         f.batches[5..]
     );
-    let slot = SlotStateMachine::decode(&compacted.state).unwrap();
+    let slot = SlotStateMachine::decode(&flushed.state).unwrap();
     let chunks: Vec<_> = slot.partition(PARTITION).unwrap().chunks().copied().collect();
     assert_eq!(chunks.len(), 1);
     assert_eq!((chunks[0].first, chunks[0].end, chunks[0].location), (10, 24, ChunkLocation::File(file.id)));
@@ -271,7 +267,7 @@ struct TwoShards {
     disk: FaultyDisk,
     log: Log<FaultyDisk>,
     storage: Storage<FaultyDisk>,
-    inputs: [Vec<CompactionInput>; 2],
+    inputs: [Vec<FlushInput>; 2],
     batches: [Vec<StoredBatch>; 2],
 }
 
@@ -300,7 +296,7 @@ fn two_shards() -> TwoShards {
             let entry = Entry { index: base_offset + 1, term: 1, kind: 0, data: publish.encode() };
             let position = log.write(&[Op::Append { shard, entries: vec![entry] }]).unwrap()[0];
             let source = BatchSource::Log { base_offset, timestamp_ms: 7, position };
-            inputs[of].push(CompactionInput { partition: PARTITION, first: base_offset, bytes: 600, source });
+            inputs[of].push(FlushInput { partition: PARTITION, first: base_offset, bytes: 600, source });
             batches[of].push(StoredBatch { base_offset, timestamp_ms: 7, batch });
         }
     }
@@ -310,13 +306,13 @@ fn two_shards() -> TwoShards {
 }
 
 impl TwoShards {
-    fn compaction(&self, of: usize) -> Compaction {
-        compaction(SHARDS[of], 1, self.inputs[of].clone())
+    fn flush(&self, of: usize) -> Flush {
+        flush(SHARDS[of], 1, self.inputs[of].clone())
     }
 
-    /// Compacts the log of a shard.
-    fn compact(&mut self, of: usize) -> SortedFileMeta {
-        let file = self.storage.compact(self.compaction(of), |_| ()).unwrap().file.unwrap();
+    /// Flushes the log of a shard.
+    fn flush(&mut self, of: usize) -> SortedFileMeta {
+        let file = self.storage.flush(self.flush(of), |_| ()).unwrap().file.unwrap();
         let index = self.inputs[of].len() as u64;
         let base = Base { index, term: 1, files: vec![file], keep_tail: true, ..Base::default() };
         self.log.write(&[Op::Base { shard: SHARDS[of], replica: ReplicaId(5), base }]).unwrap();
@@ -338,7 +334,7 @@ impl TwoShards {
 fn batches_remain_in_pinned_segments_until_little_is_live() {
     let mut f = two_shards();
     let bytes_before = f.disk.counters().written_bytes;
-    let files = [f.compact(0), f.compact(1)];
+    let files = [f.flush(0), f.flush(1)];
     assert!(f.disk.counters().written_bytes - bytes_before < 20 << 10, "batches were copied");
     assert_eq!((f.names(".index"), f.names(".sorted"), f.names(".wal")), (2, 0, 1));
     let segments = f.names(".pinned");
@@ -355,9 +351,9 @@ fn batches_remain_in_pinned_segments_until_little_is_live() {
     assert_eq!(f.storage.take_underused_segment().unwrap(), None, "each file is reported once");
 
     let source = BatchSource::File { file: files[1], end: f.inputs[1].len() as u64, newest_ms: u64::MAX };
-    let run = CompactionInput { partition: PARTITION, first: 0, bytes: 0, source };
-    let merge = Compaction { merged: [files[1].id].into(), ..compaction(SHARDS[1], 2, vec![run]) };
-    let copy = f.storage.compact(merge, |_| ()).unwrap().file.unwrap();
+    let run = FlushInput { partition: PARTITION, first: 0, bytes: 0, source };
+    let merge = Flush { merged: [files[1].id].into(), ..flush(SHARDS[1], 2, vec![run]) };
+    let copy = f.storage.flush(merge, |_| ()).unwrap().file.unwrap();
     f.storage.remove(&[files[1].id]).unwrap();
     assert_eq!((f.names(".index"), f.names(".sorted"), f.names(".pinned")), (0, 1, 0));
     assert_eq!(f.read(1, copy), f.batches[1]);
@@ -366,23 +362,22 @@ fn batches_remain_in_pinned_segments_until_little_is_live() {
 #[test]
 fn batches_are_copied_if_pinning_is_not_worthwhile_or_fails() {
     let f = two_shards();
-    let compact =
-        |storage: &Storage<_>, compaction| storage.compact(compaction, |_| ()).unwrap().file.unwrap();
+    let flush = |storage: &Storage<_>, flush| storage.flush(flush, |_| ()).unwrap().file.unwrap();
     let small = Storage::new(f.disk.clone(), f.log.reader());
-    let whole = compact(&small, f.compaction(0));
+    let whole = flush(&small, f.flush(0));
     assert_eq!((f.names(".index"), f.names(".pinned")), (0, 0));
     f.storage.remove(&[whole.id]).unwrap();
 
     // The name of the hard link exists, so pinning fails, like on a file system without hard links.
     f.disk.create_new(&format!("sorted/{}-{:020}.pinned", whole.id, 3)).unwrap();
-    assert_eq!(compact(&f.storage, f.compaction(0)), whole);
+    assert_eq!(flush(&f.storage, f.flush(0)), whole);
     assert_eq!((f.names(".index"), f.names(".sorted")), (0, 1));
     f.storage.remove(&[whole.id]).unwrap();
 
     let orphans = remove_orphans(&f.disk, &Recovery::default()).unwrap();
     assert_eq!((orphans.len(), f.names(".pinned")), (0, 0));
     assert_eq!(
-        compact(&f.storage, f.compaction(0)),
+        flush(&f.storage, f.flush(0)),
         whole,
         "the metadata is the same with and without pinned segments"
     );
@@ -392,13 +387,13 @@ fn batches_are_copied_if_pinning_is_not_worthwhile_or_fails() {
 #[test]
 fn damage_in_a_pinned_segment_is_detected_and_not_copied() {
     let mut f = two_shards();
-    let files = [f.compact(0), f.compact(1)];
+    let files = [f.flush(0), f.flush(1)];
     let BatchSource::Log { position, .. } = f.inputs[1][5].source else { unreachable!() };
     let path = format!("sorted/{}-{:020}.pinned", files[1].id, position.segment);
     f.disk.flip_bit(&path, u64::from(position.offset + position.length) - 9, 3);
     let source = BatchSource::File { file: files[1], end: f.inputs[1].len() as u64, newest_ms: u64::MAX };
-    let run = CompactionInput { partition: PARTITION, first: 0, bytes: 0, source: source.clone() };
-    assert!(f.storage.compact(compaction(SHARDS[1], 2, vec![run]), |_| ()).is_err());
+    let run = FlushInput { partition: PARTITION, first: 0, bytes: 0, source: source.clone() };
+    assert!(f.storage.flush(flush(SHARDS[1], 2, vec![run]), |_| ()).is_err());
     let read = f.storage.read(&plan(0, vec![source]));
     assert!(matches!(read, Err(ReadError::Failed(_))), "{read:?}");
 }

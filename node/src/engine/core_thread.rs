@@ -251,7 +251,7 @@ impl Core {
                 outputs.read_job(ReadJob::Read { token, plan, queued_at: Instant::now() });
             }
             Action::Fetch(fetch) => outputs.read_job(ReadJob::Fetch(fetch)),
-            Action::Compact(compaction) => outputs.maintenance_job(MaintenanceJob::Compact(compaction)),
+            Action::Flush(flush) => outputs.maintenance_job(MaintenanceJob::Flush(flush)),
             Action::Receive { file, partition, batches, is_last } => {
                 outputs.maintenance_job(MaintenanceJob::Receive { file, partition, batches, is_last });
             }
@@ -318,7 +318,7 @@ impl Outputs {
     }
 
     fn maintenance_job(&self, job: MaintenanceJob) {
-        if !matches!(job, MaintenanceJob::Compact(_)) {
+        if !matches!(job, MaintenanceJob::Flush(_)) {
             self.throttle.begin_urgent();
         }
         if self.maintenance.send(job).is_ok() {

@@ -32,7 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The log is write-heavy if it grows by at least this many bytes per second.
 const WRITE_HEAVY_BYTES_PER_S: f64 = (5 << 20) as f64;
-/// From this many sealed segments on, compaction has fallen behind and is no longer throttled.
+/// From this many sealed segments on, flushes have fallen behind and are no longer throttled.
 const UNTHROTTLED_SEGMENTS: usize = 8;
 /// Minimum time to zero-fill 1 MiB of a segment. A segment of 64 MiB takes at least two and a half seconds.
 const ZERO_FILL_PER_MIB: Duration = Duration::from_millis(40);
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn pressure_is_reported_until_segments_are_compacted() {
+    fn pressure_is_reported_until_segments_are_flushed() {
         let mut fixture = fixture(|_| {});
         (0..6).for_each(|_| fixture.append(40_000, true));
         loop {

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use hcube_broker::request::StoredBatch;
-use hcube_broker::{Compacted, Compaction, Event, PartitionId};
+use hcube_broker::{Event, Flush, Flushed, PartitionId};
 use hcube_log::SortedFileId;
 use hcube_log::disk::RealDisk;
 use hcube_storage::Storage;
@@ -24,7 +24,7 @@ const IDLE_AFTER: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) enum MaintenanceJob {
     /// Write a sorted file.
-    Compact(Compaction),
+    Flush(Flush),
     /// Append records from another replica to a sorted file.
     Receive { file: SortedFileId, partition: PartitionId, batches: Vec<StoredBatch>, is_last: bool },
     /// Remove sorted files.
@@ -53,11 +53,11 @@ impl MaintenanceThread {
 
     fn execute(&self, job: MaintenanceJob) {
         self.metrics.dequeued(Queue::Maintenance);
-        if !matches!(job, MaintenanceJob::Compact(_)) {
+        if !matches!(job, MaintenanceJob::Flush(_)) {
             self.throttle.end_urgent();
         }
         match job {
-            MaintenanceJob::Compact(compaction) => self.compact(compaction),
+            MaintenanceJob::Flush(flush) => self.flush(flush),
             MaintenanceJob::Receive { file, partition, batches, is_last } => {
                 let result = self.storage.receive(file, partition, batches, is_last);
                 if let Err(error) = &result {
@@ -73,18 +73,18 @@ impl MaintenanceThread {
         }
     }
 
-    fn compact(&self, compaction: Compaction) {
-        let (shard, merged) = (compaction.shard, compaction.merged.len());
+    fn flush(&self, flush: Flush) {
+        let (shard, merged) = (flush.shard, flush.merged.len());
         let mut budget = self.throttle.begin();
-        let result = self.storage.compact(compaction, |bytes| budget.acquire(bytes));
+        let result = self.storage.flush(flush, |bytes| budget.acquire(bytes));
         match &result {
-            Ok(Compacted { file, state, .. }) => {
+            Ok(Flushed { file, state, .. }) => {
                 let (bytes, state_bytes) = (file.map_or(0, |file| file.bytes), state.len());
-                tracing::debug!(%shard, bytes, merged, state_bytes, "compaction finished");
+                tracing::debug!(%shard, bytes, merged, state_bytes, "flush finished");
             }
-            Err(error) => tracing::warn!(%shard, merged, %error, "compaction failed"),
+            Err(error) => tracing::warn!(%shard, merged, %error, "flush failed"),
         }
-        self.core.event(Event::Compacted { shard, result });
+        self.core.event(Event::Flushed { shard, result });
     }
 
     fn report_underused_segment(&self) {

@@ -8,7 +8,7 @@ use hcube_tests::bulk::{BATCH_BYTES, BUSY_PAUSE, batch, in_parallel, print_progr
 use hcube_tests::goal_table::{goal_table, print_result};
 use hcube_tests::{LocalCluster, Shape};
 
-/// Segments of a log after compaction has caught up.
+/// Segments of a log after flushes have caught up.
 const SETTLED_SEGMENTS: u64 = 8;
 
 fn fill(cluster: &LocalCluster, bytes: u64, topics: u64) {
@@ -46,7 +46,7 @@ fn opening_lines(cluster: &LocalCluster, from: usize) -> Vec<String> {
         .collect()
 }
 
-/// Waits until compaction has moved the records into sorted files.
+/// Waits until flushes have moved the records into sorted files.
 fn settle(cluster: &LocalCluster) {
     let began = Instant::now();
     let segments = || {

@@ -108,12 +108,12 @@ impl Peer {
                     self.wake_polls(partition);
                 }
                 self.drop_group_queues(shard, Some(*topic));
-                self.compactions.records_deleted(shard);
+                self.flushes.records_deleted(shard);
             }
             (SlotCommand::Consume { partition, group: consumer_group, changes, .. }, _) => {
                 self.group_changes_applied((shard, *partition, *consumer_group), entry, changes);
             }
-            (SlotCommand::LogStart { .. }, _) => self.compactions.records_deleted(shard),
+            (SlotCommand::LogStart { .. }, _) => self.flushes.records_deleted(shard),
             // Publishes wait for the new time.
             (SlotCommand::ChangeTime(_), _) => self.retry_parked(Some(shard)),
             _ => {}
@@ -173,7 +173,7 @@ impl Peer {
         replica.state_bytes = restored.data.state.len();
         replica.proposals = Proposals::default();
         replica.state_id = state_id;
-        self.compactions.delete_when_durable(dead);
+        self.flushes.delete_when_durable(dead);
         self.drop_group_queues(shard, None);
         let polled: Vec<_> = self.polls.keys().copied().collect();
         for partition in polled {

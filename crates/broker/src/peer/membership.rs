@@ -456,7 +456,7 @@ impl Peer {
         self.shards.destroy(shard);
         let Some(replica) = self.slots.remove(&shard) else { return };
         self.cancel_staging(shard);
-        self.compactions.delete_when_durable(replica.files.into_keys().collect());
+        self.flushes.delete_when_durable(replica.files.into_keys().collect());
         for commit in self.pending_commits.remove(&shard).unwrap_or_default().into_values().flatten() {
             // The remaining replicas may still commit the entry.
             self.finish(commit.call, Err(Error::OutcomeUnknown));

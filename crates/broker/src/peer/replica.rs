@@ -50,7 +50,7 @@ pub(super) struct SlotReplica {
     pub files: BTreeMap<SortedFileId, SortedFileMeta>,
     pub leadership: Leadership,
     pub proposals: Proposals,
-    /// Changes when a snapshot or another replica replaces the state. Results of older compactions are then discarded.
+    /// Changes when a snapshot or another replica replaces the state. Results of older flushes are then discarded.
     pub state_id: u64,
     /// The tick of the last message from the shard's leader.
     pub leader_contact_tick: u64,

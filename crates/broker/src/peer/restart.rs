@@ -14,8 +14,8 @@ use super::Peer;
 use super::calls::Calls;
 use super::clock::Clocks;
 use super::coalesce::Coalescer;
-use super::compaction::CompactionQueue;
 use super::coordinator::CoordinatedPartitions;
+use super::flush::FlushQueue;
 use super::membership::MembershipState;
 use super::pipeline::Pipelines;
 use super::replica::{Leadership, SlotReplica};
@@ -50,7 +50,7 @@ impl Peer {
         }
         let vertex = meta.members.get(&node).ok_or(StartError::NotMember)?.vertex;
         let lost_replicas = check_replicas(&meta, node, recovery, &damaged)?;
-        let mut compactions = CompactionQueue::default();
+        let mut flushes = FlushQueue::default();
         for (shard, replica) in lost_replicas.iter().filter(|(shard, _)| damaged.contains(shard)) {
             shards.write_tombstone(*shard, *replica);
         }
@@ -59,7 +59,7 @@ impl Peer {
             let Some(placement) = meta.placement_of(shard) else { continue };
             if damaged.contains(&shard) {
                 shards.write_tombstone(shard, recovered.replica);
-                compactions.delete_when_durable(recovered.base.files.iter().map(|file| file.id).collect());
+                flushes.delete_when_durable(recovered.base.files.iter().map(|file| file.id).collect());
                 continue;
             }
             let replay = start::replay(shard, recovered, &read)?;
@@ -68,7 +68,7 @@ impl Peer {
                 let state_id = slots.len() as u64;
                 let mut replica = SlotReplica::new(recovered.replica, slot, &recovered.base.files, state_id);
                 replica.state_bytes = recovered.base.state.len();
-                compactions.records_deleted(shard);
+                flushes.records_deleted(shard);
                 slots.insert(shard, replica);
             }
             shards
@@ -98,7 +98,7 @@ impl Peer {
             leader_hints: BTreeMap::new(),
             links: BTreeMap::new(),
             broken_links: BTreeMap::new(),
-            compactions,
+            flushes,
             searches: LogStartSearches::default(),
             staging: BTreeMap::new(),
             staging_budget_bytes: 0,

@@ -215,8 +215,8 @@ impl Peer {
             if replica.slot.has_records_in_log() {
                 // The snapshot replaces the log, so records in the log are moved to a sorted file first.
                 staging.step = Step::Tick(self.ticks + 1);
-                self.compactions.request(vec![shard]);
-                return self.start_next_compaction();
+                self.flushes.request(vec![shard]);
+                return self.start_next_flush();
             }
             return self.install_snapshot(shard);
         };

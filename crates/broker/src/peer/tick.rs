@@ -41,7 +41,7 @@ impl Peer {
             self.apply_retention();
         }
         self.schedule_merges();
-        self.start_next_compaction();
+        self.start_next_flush();
         self.retry_staging();
     }
 

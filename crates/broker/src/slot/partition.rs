@@ -278,12 +278,12 @@ impl PartitionState {
         ids.into_iter()
     }
 
-    /// Updates the locations after a compaction moved all batches up to `index` of the log, and all records of the
+    /// Updates the locations after a flush moved all batches up to `index` of the log, and all records of the
     /// files `merged`, to `file`.
     ///
     /// # Panics
     /// If there were such records but no file.
-    pub fn compacted(&mut self, index: u64, merged: &BTreeSet<SortedFileId>, file: Option<SortedFileId>) {
+    pub fn flushed(&mut self, index: u64, merged: &BTreeSet<SortedFileId>, file: Option<SortedFileId>) {
         let moves = |chunk: &Chunk| match chunk.location {
             ChunkLocation::Log(chunk_index) => chunk_index <= index,
             ChunkLocation::File(id) => merged.contains(&id),
@@ -291,7 +291,7 @@ impl PartitionState {
         if !self.chunks.iter().any(moves) {
             return;
         }
-        let location = ChunkLocation::File(file.expect("a compaction with records writes a file"));
+        let location = ChunkLocation::File(file.expect("a flush with records writes a file"));
         let bytes_max = CHUNK_BYTES.max(self.bytes() / CHUNK_SHARE);
         let mut chunks: VecDeque<Chunk> = VecDeque::new();
         for chunk in std::mem::take(&mut self.chunks) {

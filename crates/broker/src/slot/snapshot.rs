@@ -26,7 +26,7 @@ impl SlotStateMachine {
         let chunks = self.partitions.values().flat_map(PartitionState::chunks);
         let greatest_ms: Vec<Option<i64>> = chunks.map(|chunk| chunk.greatest_ms).collect();
         let encoded = encoded.and_then(|out| postcard::to_extend(&greatest_ms, out));
-        encoded.expect("a compacted slot state can be encoded").into()
+        encoded.expect("a flushed slot state can be encoded").into()
     }
 
     /// # Errors
@@ -178,9 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn a_compacted_state_round_trips() {
+    fn a_flushed_state_round_trips() {
         let mut slot = used_slot();
-        slot.compacted(9, &BTreeSet::new(), Some(FILE));
+        slot.flushed(9, &BTreeSet::new(), Some(FILE));
         assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
         let stale = SlotCommand::Open { partition: (TopicId(2), 1), version: 6 };
         assert_eq!(slot.apply(10, &stale), Applied::NotOpen, "a closed topic was opened again");
@@ -190,7 +190,7 @@ mod tests {
         #[test]
         fn corrupt_bytes_never_panic(at: prop::sample::Index, to: u8, random: Vec<u8>) {
             let mut slot = used_slot();
-            slot.compacted(9, &BTreeSet::new(), Some(FILE));
+            slot.flushed(9, &BTreeSet::new(), Some(FILE));
             let mut bytes = slot.encode().to_vec();
             let at = at.index(bytes.len());
             bytes[at] = to;

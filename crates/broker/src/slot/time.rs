@@ -149,7 +149,7 @@ mod tests {
     fn snapshots_contain_the_correction() {
         let mut slot = slot(&[NOW_MS]);
         let file = SortedFileId { shard: ShardId(1), replica: ReplicaId(2), generation: 3 };
-        slot.compacted(9, &BTreeSet::new(), Some(file));
+        slot.flushed(9, &BTreeSet::new(), Some(file));
         change(&mut slot, TimeChange::Back { to_ms: NOW_MS - HOUR_MS });
         assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
     }

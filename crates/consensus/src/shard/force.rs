@@ -40,7 +40,7 @@ impl Shard {
     /// Commits the whole log and appends the entry that makes this replica the sole voter, as if a majority had
     /// agreed in a new term.
     ///
-    /// The entry is a normal log entry: it survives restarts and compactions, and is replicated to replicas that are
+    /// The entry is a normal log entry: it survives restarts and flushes, and is replicated to replicas that are
     /// added later.
     ///
     /// The hard state is written last. After a crash, either the whole change is durable or none of it.

@@ -1,4 +1,4 @@
-//! Log compaction and snapshots.
+//! Flushes and snapshots.
 
 use hcube_core::ids::ReplicaId;
 use hcube_log::{Base, Op};
@@ -12,8 +12,8 @@ use crate::storage::SnapshotData;
 
 impl Shard {
     /// Moves the base to an applied index. The next write contains the new base.
-    pub fn compact(&mut self, index: u64, data: SnapshotData) {
-        assert!(index <= self.applied, "only applied entries are compacted");
+    pub fn flush(&mut self, index: u64, data: SnapshotData) {
+        assert!(index <= self.applied, "only applied entries are flushed");
         if index < self.base_index() {
             return;
         }
@@ -27,9 +27,9 @@ impl Shard {
             files: data.files.clone(),
             keep_tail: true,
         };
-        self.confs.compact(index);
-        self.raw.mut_store().compact(index, term, conf, data);
-        self.compaction = Some(base);
+        self.confs.flush(index);
+        self.raw.mut_store().flush(index, term, conf, data);
+        self.flush = Some(base);
     }
 
     pub(super) fn restore(&mut self, snapshot: &eraftpb::Snapshot, output: &mut ShardOutput<'_>) {
@@ -40,7 +40,7 @@ impl Shard {
         let (state, files) = (data.state.clone(), data.files.clone());
         let base = Base { index, term, conf: conf.clone(), state, files, keep_tail: false };
         output.ops.push(Op::Base { shard: self.id, replica: self.replica, base });
-        self.compaction = None;
+        self.flush = None;
         self.confs = ConfHistory::new(conf.clone());
         self.raw.mut_store().restore(index, term, conf, data.clone());
         self.applied = index;

@@ -192,12 +192,12 @@ impl TestCluster {
         self.shards(node).propose(SHARD, Bytes::from_static(data))
     }
 
-    /// Compacts the log of a node up to `index`.
-    pub fn compact(&mut self, node: u64, index: u64) {
+    /// Flushes the log of a node up to `index`.
+    pub fn flush(&mut self, node: u64, index: u64) {
         let state: Vec<_> = self.nodes[&node].state.clone();
         let kept: Vec<_> = state.into_iter().filter(|applied| applied.index <= index).collect();
         let data = SnapshotData { state: encode_state(&kept), files: Vec::new() };
-        self.shards(node).compact(SHARD, index, data);
+        self.shards(node).flush(SHARD, index, data);
     }
 
     pub fn applied(&self, node: u64) -> u64 {

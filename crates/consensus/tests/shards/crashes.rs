@@ -1,4 +1,4 @@
-//! Crashes and compactions during configuration changes.
+//! Crashes and flushes during configuration changes.
 
 use hcube_consensus::ConfStep;
 use hcube_core::conf::ConfState;
@@ -110,14 +110,14 @@ fn a_joint_configuration_survives_a_restart_of_all_nodes() {
 }
 
 #[test]
-fn a_compaction_keeps_the_configuration_at_its_index() {
+fn a_flush_keeps_the_configuration_at_its_index() {
     let (mut cluster, joint) = in_joint(2);
     let now = cluster.applied(1);
     let plain = ConfState::simple(ids(&[1, 2, 3]), ids(&[4]));
     // Before the joint change, and at it.
     for (index, conf) in [(now - 1, plain), (now, joint.clone())] {
         for node in 1..=4 {
-            cluster.compact(node, index);
+            cluster.flush(node, index);
         }
         cluster.run_until_idle();
         restart_all(&mut cluster);
@@ -137,7 +137,7 @@ fn a_restarted_follower_gets_the_joint_configuration_in_a_snapshot() {
     cluster.step(&ConfStep::EnterJoint { voters: ids(&[leader, rest[0], 4]), demote: Vec::new() });
     cluster.publish(b"meanwhile");
     let leader = cluster.catch_up();
-    cluster.compact(leader, cluster.applied(leader));
+    cluster.flush(leader, cluster.applied(leader));
     cluster.run_until_idle();
     cluster.restart(rest[1]);
     cluster.catch_up();

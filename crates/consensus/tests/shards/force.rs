@@ -81,13 +81,13 @@ fn a_forced_change_and_its_entry_are_atomic() {
 
 #[test]
 fn new_replicas_do_not_need_the_lost_voters() {
-    for with_compaction in [false, true] {
+    for with_flush in [false, true] {
         let (mut cluster, survivor) = isolated_survivor(3);
         cluster.shards(survivor).force_sole_voter(SHARD, 9).unwrap();
         cluster.run_until_idle();
         cluster.elect();
-        if with_compaction {
-            cluster.compact(survivor, cluster.applied(survivor));
+        if with_flush {
+            cluster.flush(survivor, cluster.applied(survivor));
             cluster.run_until_idle();
         }
         cluster.disconnected.clear();

@@ -27,8 +27,8 @@ enum Action {
     /// A node loses its connection to another.
     SuspectLeader(u64, u64),
     Reconcile(usize),
-    /// Compacts the log of a node up to this many entries before the last applied one.
-    Compact(u64, u64),
+    /// Flushes the log of a node up to this many entries before the last applied one.
+    Flush(u64, u64),
 }
 
 fn actions() -> impl Strategy<Value = Action> {
@@ -48,7 +48,7 @@ fn actions() -> impl Strategy<Value = Action> {
         2 => node().prop_map(Action::Campaign),
         4 => (node(), node()).prop_map(|(node, of)| Action::SuspectLeader(node, of)),
         16 => (0..CONFIGURATIONS.len()).prop_map(Action::Reconcile),
-        2 => (node(), 0u64..4).prop_map(|(node, distance)| Action::Compact(node, distance)),
+        2 => (node(), 0u64..4).prop_map(|(node, distance)| Action::Flush(node, distance)),
     ]
 }
 
@@ -85,10 +85,10 @@ fn apply(cluster: &mut TestCluster, action: Action) {
         Action::Reconcile(desired) => {
             cluster.reconcile(&ids(CONFIGURATIONS[desired]));
         }
-        Action::Compact(node, distance) if cluster.is_up(node) => {
+        Action::Flush(node, distance) if cluster.is_up(node) => {
             let at = cluster.shards(node).indexes(SHARD).unwrap();
             if at.applied > at.base + distance {
-                cluster.compact(node, at.applied - distance);
+                cluster.flush(node, at.applied - distance);
             }
         }
         _ => {}

@@ -38,7 +38,7 @@ fn a_snapshot_can_be_older_than_the_change_that_added_its_receiver() {
             cluster.shards(1).propose_conf(SHARD, &ConfStep::AddLearner(ReplicaId(2)), 1).unwrap();
             cluster.run_until_idle();
         }
-        cluster.compact(1, cluster.applied(1));
+        cluster.flush(1, cluster.applied(1));
         cluster.run_until_idle();
         let own = cluster.nodes[&1].disk.stored.as_ref().unwrap().base.clone();
         assert_eq!(own.conf.contains(ReplicaId(2)), added_before);

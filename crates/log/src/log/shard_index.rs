@@ -53,7 +53,7 @@ impl ShardIndex {
     }
 
     /// Removes the entries up to and including `index`.
-    pub(crate) fn compact(&mut self, index: u64) {
+    pub(crate) fn flush(&mut self, index: u64) {
         self.runs.retain(|run| run.last > index);
         if let Some(run) = self.runs.first_mut() {
             run.first = run.first.max(index.saturating_add(1));
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_follow_appends_truncations_and_compactions() {
+    fn runs_follow_appends_truncations_and_flushes() {
         let base = LogPosition { segment: 1, offset: 64, length: 0 };
         let (replica, hard_state, runs) = (ReplicaId(1), None, Vec::new());
         let mut shard = ShardIndex { replica, base_index: 3, base_term: 1, base, hard_state, runs };
@@ -83,9 +83,9 @@ mod tests {
             shard.runs,
             [EntryRun { segment: 1, first: 4, last: 4 }, EntryRun { segment: 4, first: 5, last: 5 }]
         );
-        shard.compact(4);
+        shard.flush(4);
         assert_eq!(shard.oldest_needed(), Some(4));
-        shard.compact(5);
+        shard.flush(5);
         assert_eq!(shard.oldest_needed(), None);
     }
 }

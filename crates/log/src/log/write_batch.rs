@@ -174,7 +174,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
         let (base_index, base_term) = (base.index, base.term);
         let mut shard = ShardIndex { replica, base_index, base_term, base: position, hard_state, runs };
         if base.keep_tail {
-            shard.compact(base.index);
+            shard.flush(base.index);
         } else {
             shard.runs.clear();
         }

@@ -4,9 +4,9 @@ use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Log, Op, WriteError};
 
-use crate::model::{Model, SMALL, append, compact, create, open, vote};
+use crate::model::{Model, SMALL, append, create, flush, open, vote};
 
-/// Writes, compacts and reclaims. The model tracks all states that may be recovered.
+/// Writes, flushes and reclaims. The model tracks all states that may be recovered.
 fn script(log: &mut Log<FaultyDisk>, model: &mut Model) -> Result<(), WriteError> {
     let destroyed = Op::Destroy { shard: ShardId(3), replica: ReplicaId(31) };
     let mut batches: Vec<Vec<Op>> = vec![
@@ -15,10 +15,10 @@ fn script(log: &mut Log<FaultyDisk>, model: &mut Model) -> Result<(), WriteError
         vec![append(2, 1..=3, 900), destroyed],
         vec![append(1, 7..=16, 700)],
         vec![append(1, 12..=14, 100), create(3, 32)],
-        vec![compact(1, 11, 13), compact(2, 21, 3)],
+        vec![flush(1, 11, 13), flush(2, 21, 3)],
     ];
     batches.push(vec![append(3, 1..=4, 1500), append(1, 15..=15, 10)]);
-    batches.push(vec![compact(3, 32, 4), compact(1, 11, 14)]);
+    batches.push(vec![flush(3, 32, 4), flush(1, 11, 14)]);
     for ops in &batches {
         model.write(ops);
         log.write(ops)?;

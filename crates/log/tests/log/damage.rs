@@ -9,7 +9,7 @@ use hcube_log::disk::{Disk, File};
 use hcube_log::identity::DiskIdentity;
 use hcube_log::{DamageScope, Log, Op, OpenError, Recovery, WriteError};
 
-use crate::model::{Model, SMALL, State, append, compact, create, open, vote};
+use crate::model::{Model, SMALL, State, append, create, flush, open, vote};
 
 const SEGMENT: u64 = SMALL.segment_bytes;
 
@@ -30,7 +30,7 @@ fn recorded() -> (FaultyDisk, Model) {
         write(&[append(2, first..=first + 1, 60), vote(1, at, 1)]);
         write(&[append(3, at + 1..=at + 1, 100)]);
     }
-    write(&[Op::Destroy { shard: ShardId(3), replica: ReplicaId(31) }, compact(2, 21, 3)]);
+    write(&[Op::Destroy { shard: ShardId(3), replica: ReplicaId(31) }, flush(2, 21, 3)]);
     assert!(log.mark_idle().unwrap());
     assert!(!log.mark_idle().unwrap());
     (disk, model)
@@ -141,14 +141,14 @@ fn damaged_shard_can_only_be_replaced() {
     let (mut log, recovery) = open_damaged(&disk);
     assert_eq!(recovery.damage.unwrap().scope, DamageScope::Shards(BTreeSet::from([ShardId(1)])));
     assert!(log.reader().read(reader_position).is_err());
-    for op in [append(1, 13..=13, 5), vote(1, 9, 1), compact(1, 11, 12)] {
+    for op in [append(1, 13..=13, 5), vote(1, 9, 1), flush(1, 11, 12)] {
         assert!(matches!(log.write(&[op]), Err(WriteError::Damaged(ShardId(1)))));
     }
     log.write(&[append(2, 13..=13, 5)]).unwrap();
     assert_eq!(log.reclaim().unwrap(), 0, "damage pins its segment");
     log.write(&[Op::Destroy { shard: ShardId(1), replica: ReplicaId(11) }]).unwrap();
     assert!(matches!(log.write(&[create(1, 11)]), Err(WriteError::Tombstoned { .. })));
-    log.write(&[create(1, 12), append(1, 1..=1, 5), compact(2, 21, 13)]).unwrap();
+    log.write(&[create(1, 12), append(1, 1..=1, 5), flush(2, 21, 13)]).unwrap();
     log.sync().unwrap();
     let (mut log, state) = open(&disk);
     assert_eq!(state.shards[&ShardId(1)].entries.len(), 1);

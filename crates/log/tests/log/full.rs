@@ -4,7 +4,7 @@ use hcube_core::ids::ShardId;
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Log, WriteError};
 
-use crate::model::{SMALL, append, compact, create, open, recycled, vote};
+use crate::model::{SMALL, append, create, flush, open, recycled, vote};
 
 const SEGMENT: u64 = SMALL.segment_bytes;
 
@@ -27,7 +27,7 @@ fn full_disk_still_accepts_votes_and_recovers_with_reclaim() {
         log.write(&[vote(1, term, 1)]).unwrap();
         log.sync().unwrap();
     }
-    log.write(&[compact(1, 11, index)]).unwrap();
+    log.write(&[flush(1, 11, index)]).unwrap();
     assert!(log.reclaim().unwrap() > 0);
     assert!(log.preallocate_segment().unwrap());
     assert!(!log.is_full());

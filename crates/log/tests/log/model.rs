@@ -151,8 +151,8 @@ pub fn vote(shard: u32, term: u64, vote: u64) -> Op {
     Op::HardState { shard: ShardId(shard), hard_state: HardState { term, vote, commit: term } }
 }
 
-pub fn compact(shard: u32, replica: u64, index: u64) -> Op {
-    Op::Base { shard: ShardId(shard), replica: ReplicaId(replica), base: base(index, b"compacted", true) }
+pub fn flush(shard: u32, replica: u64, index: u64) -> Op {
+    Op::Base { shard: ShardId(shard), replica: ReplicaId(replica), base: base(index, b"flushed", true) }
 }
 
 /// A random operation that is valid in this state.
@@ -171,7 +171,7 @@ pub fn random_op(state: &State, rng: &mut Rng) -> Vec<Op> {
             let snapshot = base(last + rng.below(5), &[3; 200], false);
             vec![Op::Base { shard: id, replica: held.replica, base: snapshot }]
         }
-        2..=4 => vec![compact(shard, replica, held.base.index + rng.below(last - held.base.index + 1))],
+        2..=4 => vec![flush(shard, replica, held.base.index + rng.below(last - held.base.index + 1))],
         5..=8 => vec![vote(shard, rng.below(100), rng.below(3))],
         9 => {
             let first = held.base.index + 1 + rng.below(last - held.base.index + 1);

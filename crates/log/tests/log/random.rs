@@ -5,17 +5,17 @@ use hcube_core::rng::Rng;
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Log, Op, WriteError};
 
-use crate::model::{self, Model, State, compact, open, random_op};
+use crate::model::{self, Model, State, flush, open, random_op};
 
 const SEEDS: u64 = 600;
 const STEPS: u64 = 120;
 
-/// Compacts all shards that pin old segments.
-fn compaction(log: &Log<FaultyDisk>, state: &State) -> Vec<Op> {
+/// Flushes all shards that pin old segments.
+fn flush(log: &Log<FaultyDisk>, state: &State) -> Vec<Op> {
     let last = |id: &ShardId| {
         let held = &state.shards[id];
         let last = held.entries.last().map_or(held.base.index, |entry| entry.index);
-        compact(id.0, held.replica.0, last)
+        flush(id.0, held.replica.0, last)
     };
     log.pressure().iter().map(last).collect()
 }
@@ -38,7 +38,7 @@ fn step(log: &mut Log<FaultyDisk>, model: &mut Model, rng: &mut Rng) -> Result<(
             log.set_write_heavy(rng.below(2) == 0);
         }
         _ => {
-            let ops = compaction(log, &model.now);
+            let ops = flush(log, &model.now);
             model.write(&ops);
             log.write(&ops)?;
             log.reclaim()?;

@@ -5,7 +5,7 @@ use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::disk::{Disk, File};
 use hcube_log::{DamageScope, Log, LogPosition};
 
-use crate::model::{SMALL, append, compact, create, open, recycled};
+use crate::model::{SMALL, append, create, flush, open, recycled};
 
 const SEGMENT: u64 = SMALL.segment_bytes;
 /// Number of entries written to recycled files.
@@ -25,7 +25,7 @@ fn recycled_log() -> (FaultyDisk, Log<FaultyDisk>) {
     for index in 1..=60 {
         log.write(&[append(1, index..=index, 700)]).unwrap();
     }
-    log.write(&[compact(1, 11, 60)]).unwrap();
+    log.write(&[flush(1, 11, 60)]).unwrap();
     assert!(log.reclaim().unwrap() > 9);
     assert_eq!(recycled(&disk), RECYCLED);
     (disk, log)
@@ -172,7 +172,7 @@ fn files_are_not_recycled_on_a_nearly_full_disk() {
     log.write(&[append(1, 1..=20, 700)]).unwrap();
     let used: u64 = disk.files().iter().map(|(_, bytes)| bytes).sum();
     disk.set_capacity(Some(used + 6 * SEGMENT));
-    log.write(&[compact(1, 11, 20)]).unwrap();
+    log.write(&[flush(1, 11, 20)]).unwrap();
     assert!(log.reclaim().unwrap() > 2);
     // Each deleted file frees space, until there is enough to recycle the next one.
     let before = recycled(&disk);
@@ -201,7 +201,7 @@ fn a_pinned_segment_is_not_recycled() {
         bytes
     };
     let before = read();
-    log.write(&[compact(1, 11, 20)]).unwrap();
+    log.write(&[flush(1, 11, 20)]).unwrap();
     let reclaimed = log.reclaim().unwrap();
     assert!(reclaimed >= 3 && positions.iter().any(|position| position.segment == 2));
     assert_eq!(recycled(&disk), reclaimed - 1);

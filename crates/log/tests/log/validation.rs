@@ -6,13 +6,13 @@ use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::disk::{Disk as _, LockError, RealDisk};
 use hcube_log::{Config, Log, Op, OpenError, SyncError, WriteError};
 
-use crate::model::{SMALL, append, base, compact, create, open, vote};
+use crate::model::{SMALL, append, base, create, flush, open, vote};
 
 #[test]
 fn invalid_batches_are_refused_and_change_nothing() {
     let disk = FaultyDisk::new();
     let (mut log, _) = open(&disk);
-    log.write(&[create(1, 11), append(1, 1..=5, 10), compact(1, 11, 2)]).unwrap();
+    log.write(&[create(1, 11), append(1, 1..=5, 10), flush(1, 11, 2)]).unwrap();
     log.sync().unwrap();
     let (_, before) = open(&disk.fork());
     let max = log.payload_bytes_max() as usize;
@@ -37,8 +37,8 @@ fn invalid_batches_are_refused_and_change_nothing() {
     for op in [append(1, 6..=6, max + 1), large] {
         assert!(matches!(log.write(&[vote(1, 50, 1), op]), Err(WriteError::TooLarge { .. })));
     }
-    assert!(matches!(log.write(&[compact(1, 11, 1)]), Err(WriteError::BaseRegressed { .. })));
-    assert!(matches!(log.write(&[compact(1, 12, 3)]), Err(WriteError::OtherReplica { .. })));
+    assert!(matches!(log.write(&[flush(1, 11, 1)]), Err(WriteError::BaseRegressed { .. })));
+    assert!(matches!(log.write(&[flush(1, 12, 3)]), Err(WriteError::OtherReplica { .. })));
     let destroy = Op::Destroy { shard: ShardId(1), replica: ReplicaId(11) };
     assert!(matches!(log.write(&[destroy, create(1, 11)]), Err(WriteError::Tombstoned { .. })));
     assert_eq!(log.write(&[]).unwrap(), []);
@@ -71,9 +71,9 @@ fn tombstone_of_another_replica_does_not_affect_the_existing_one() {
     let other = |replica| Op::Destroy { shard: ShardId(1), replica: ReplicaId(replica) };
     log.write(&[other(10), create(1, 11), append(1, 1..=8, 700), other(9)]).unwrap();
     assert_eq!(open(&disk.fork()).1.shards[&ShardId(1)].entries.len(), 8);
-    log.write(&[compact(1, 11, 7), append(1, 9..=9, 3000)]).unwrap();
+    log.write(&[flush(1, 11, 7), append(1, 9..=9, 3000)]).unwrap();
     for index in 10..40 {
-        log.write(&[append(1, index..=index, 900), compact(1, 11, index - 1)]).unwrap();
+        log.write(&[append(1, index..=index, 900), flush(1, 11, index - 1)]).unwrap();
         log.reclaim().unwrap();
         let (_, state) = open(&disk.fork());
         assert_eq!(state.shards[&ShardId(1)].entries.len(), 1);
@@ -97,11 +97,11 @@ fn pressure_lists_only_shards_that_pin_old_segments() {
     let (mut log, _) = open(&FaultyDisk::new());
     log.write(&[create(1, 11), create(2, 21), append(1, 1..=1, 10)]).unwrap();
     for index in 1..=20 {
-        log.write(&[append(2, index..=index, 900), compact(2, 21, index)]).unwrap();
+        log.write(&[append(2, index..=index, 900), flush(2, 21, index)]).unwrap();
     }
     assert_eq!(log.pressure(), [ShardId(1)]);
     assert_eq!(log.reclaim().unwrap(), 0);
-    let position = log.write(&[compact(1, 11, 1), append(1, 2..=2, 10)]).unwrap()[0];
+    let position = log.write(&[flush(1, 11, 1), append(1, 2..=2, 10)]).unwrap()[0];
     assert_eq!(log.pressure(), []);
     let reader = log.reader();
     let sealed = log.stats().sealed_segments;
@@ -115,7 +115,7 @@ fn pressure_lists_only_shards_that_pin_old_segments() {
 fn reading_a_reclaimed_segment_fails() {
     let (mut log, _) = open(&FaultyDisk::new());
     let first = log.write(&[create(1, 11), append(1, 1..=1, 10)]).unwrap()[0];
-    log.write(&[append(1, 2..=9, 900), compact(1, 11, 9)]).unwrap();
+    log.write(&[append(1, 2..=9, 900), flush(1, 11, 9)]).unwrap();
     let reader = log.reader();
     assert!(reader.read(first).is_ok());
     assert!(log.reclaim().unwrap() > 0);
@@ -145,7 +145,7 @@ fn real_disk_serves_one_process_at_a_time() {
     let disk = RealDisk::open(&root).unwrap();
     let (mut log, recovery) = Log::open(disk, SMALL).unwrap();
     assert_eq!(recovery.shards[&ShardId(1)].entries.len(), 9);
-    log.write(&[compact(1, 11, 9)]).unwrap();
+    log.write(&[flush(1, 11, 9)]).unwrap();
     assert!(log.reclaim().unwrap() > 0);
     drop(log);
     std::fs::remove_dir_all(root).unwrap();

@@ -65,7 +65,7 @@ impl Simulation {
             }
             Action::Read { token, plan } => self.schedule_job(at, Job::Read(token, plan)),
             Action::Fetch(fetch) => self.schedule_job(at, Job::Fetch(fetch)),
-            Action::Compact(compaction) => self.schedule_job(at, Job::Compact(compaction)),
+            Action::Flush(flush) => self.schedule_job(at, Job::Flush(flush)),
             Action::Receive { file, partition, batches, is_last } => {
                 self.schedule_job(at, Job::Receive(file, partition, batches, is_last));
             }

@@ -1,7 +1,7 @@
 //! The disk of a machine: writes and syncs of the log, and storage jobs.
 
 use hcube_broker::request::StoredBatch;
-use hcube_broker::{Compaction, Event, PartitionId, ReadPlan, ReadToken};
+use hcube_broker::{Event, Flush, PartitionId, ReadPlan, ReadToken};
 use hcube_log::disk::faulty::{FaultyDisk, SilentFaults};
 use hcube_log::{SortedFileId, WriteError, sorted};
 use hcube_storage::Storage;
@@ -18,7 +18,7 @@ const FULL_DISK_US: u64 = 200_000;
 pub(crate) enum Job {
     Read(ReadToken, ReadPlan),
     Fetch(hcube_consensus::Fetch),
-    Compact(Compaction),
+    Flush(Flush),
     Receive(SortedFileId, PartitionId, Vec<StoredBatch>, bool),
 }
 
@@ -185,13 +185,13 @@ fn execute(
             counters.fetches += 1;
             Event::Fetched { shard: fetch.shard, token: fetch.token, entries: storage.fetch(&fetch) }
         }
-        Job::Compact(compaction) => {
-            counters.compactions += 1;
-            counters.merges += u64::from(!compaction.merged.is_empty());
-            let (shard, file) = (compaction.shard, compaction.file);
-            let result = storage.compact(compaction, |_| ());
+        Job::Flush(flush) => {
+            counters.flushes += 1;
+            counters.merges += u64::from(!flush.merged.is_empty());
+            let (shard, file) = (flush.shard, flush.file);
+            let result = storage.flush(flush, |_| ());
             counters.left_in_segments += u64::from(sorted::pinned_segments(disk, file).is_some());
-            Event::Compacted { shard, result }
+            Event::Flushed { shard, result }
         }
         Job::Receive(file, partition, batches, is_last) => {
             counters.received_batches += batches.len() as u64;

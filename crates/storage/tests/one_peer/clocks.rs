@@ -40,13 +40,13 @@ fn stored(peer: &mut SinglePeer) -> (u64, Vec<u64>) {
 
 #[test]
 fn times_recover_after_the_clock_was_ahead() {
-    for compacts in [false, true] {
+    for flushes in [false, true] {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut peer = peer(dir.path());
         peer.set_clock(START_MS + 3 * DAY_MS);
         assert!(publish_at(&mut peer, 0) >= START_MS + 3 * DAY_MS);
-        if compacts {
-            peer.compact();
+        if flushes {
+            peer.flush();
         }
         drop(peer);
         let mut peer = SinglePeer::open(dir.path());

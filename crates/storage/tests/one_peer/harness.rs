@@ -121,7 +121,7 @@ impl SinglePeer {
     }
 
     /// Moves all records from the log to sorted files.
-    pub fn compact(&mut self) {
+    pub fn flush(&mut self) {
         let pressure = (0..3).map(ShardId).collect();
         self.event(Event::Disk { pressure, full: false });
         self.log.reclaim().expect("write to disk");
@@ -149,10 +149,10 @@ impl SinglePeer {
                 None
             }
             Action::Read { token, plan } => Some(Event::ReadDone { token, result: self.storage.read(&plan) }),
-            Action::Compact(compaction) => {
-                let shard = compaction.shard;
-                let result = self.storage.compact(compaction, |_| ());
-                Some(Event::Compacted { shard, result })
+            Action::Flush(flush) => {
+                let shard = flush.shard;
+                let result = self.storage.flush(flush, |_| ());
+                Some(Event::Flushed { shard, result })
             }
             Action::RemoveFiles(files) => {
                 self.storage.remove(&files).expect("write to disk");

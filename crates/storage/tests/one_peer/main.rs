@@ -83,7 +83,7 @@ fn assert_content(peer: &mut SinglePeer, from: u64, end: u64) {
 }
 
 #[test]
-fn a_retry_gets_the_original_offset_also_after_a_restart_and_a_compaction() {
+fn a_retry_gets_the_original_offset_also_after_a_restart_and_a_flush() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut peer = SinglePeer::bootstrap(dir.path());
     create(&mut peer);
@@ -93,7 +93,7 @@ fn a_retry_gets_the_original_offset_also_after_a_restart_and_a_compaction() {
         other => panic!("unexpected response to a retry: {other:?}"),
     };
     assert_eq!(retry(&mut peer), (18, true));
-    peer.compact();
+    peer.flush();
     assert_eq!(retry(&mut peer), (18, true));
     drop(peer);
     let mut peer = SinglePeer::open(dir.path());
@@ -109,7 +109,7 @@ fn reads_cover_sorted_files_and_the_log_and_reject_offsets_out_of_range() {
     let mut peer = SinglePeer::bootstrap(dir.path());
     create(&mut peer);
     publish_all(&mut peer, (0..10).step_by(2));
-    peer.compact();
+    peer.flush();
     publish_all(&mut peer, (10..20).step_by(2));
     for from in [0, 4, 8, 10, 18] {
         assert_content(&mut peer, from, 20);
@@ -147,7 +147,7 @@ fn the_golden_data_directory_opens() {
         let mut peer = SinglePeer::bootstrap(&golden());
         create(&mut peer);
         publish_all(&mut peer, (0..20).step_by(2));
-        peer.compact();
+        peer.flush();
         publish_all(&mut peer, (20..30).step_by(2));
     }
     let dir = tempfile::tempdir().expect("a temporary directory");

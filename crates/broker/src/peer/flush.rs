@@ -1,4 +1,4 @@
-//! Compaction: moves records from the log to sorted files, so that log segments can be deleted. Merges sorted files to
+//! Flush: moves records from the log to sorted files, so that log segments can be deleted. Merges sorted files to
 //! limit their number and to free the space of deleted records.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,21 +12,21 @@ use hcube_log::{SortedFileId, SortedFileMeta};
 use super::Peer;
 use crate::merge::FileUsage;
 use crate::slot::{Chunk, ChunkLocation};
-use crate::{Action, Compacted, Compaction, CompactionInput, ShardState};
+use crate::{Action, Flush, FlushInput, Flushed, ShardState};
 
 /// Ticks between two checks for merges.
 const MERGE_TICKS: u64 = 10;
 /// Ticks before a failed merge is retried: ten minutes. Files may be damaged, or the disk full.
 const RETRY_TICKS: u64 = 6_000;
-/// With more files than this, a slot merges them even if the log waits for compactions.
+/// With more files than this, a slot merges them even if the log waits for flushes.
 const FILES_MAX: usize = 100;
 
-/// The current compaction and pending ones.
+/// The current flush and pending ones.
 #[derive(Debug, Default)]
-pub(super) struct CompactionQueue {
+pub(super) struct FlushQueue {
     /// Shards whose entries prevent the deletion of old log segments.
     requested: BTreeSet<ShardId>,
-    /// Shards whose files will be merged when no other compaction is pending.
+    /// Shards whose files will be merged when no other flush is pending.
     merges: BTreeSet<ShardId>,
     /// Slots whose files have changed since the last check, or whose records were deleted.
     changed: BTreeSet<ShardId>,
@@ -34,8 +34,8 @@ pub(super) struct CompactionQueue {
     rewrites: BTreeSet<SortedFileId>,
     /// Slots whose last merge failed, with the tick of the next attempt.
     merge_after: BTreeMap<ShardId, u64>,
-    /// The last compacted shard. Shards take turns, because a segment can only be deleted after all of them are
-    /// compacted.
+    /// The last flushed shard. Shards take turns, because a segment can only be deleted after all of them are
+    /// flushed.
     last: ShardId,
     in_progress: Option<InProgress>,
     /// Files to delete once the log write that drops the last reference is durable. The number of that write is `None`
@@ -52,9 +52,9 @@ struct InProgress {
     merged: BTreeSet<SortedFileId>,
 }
 
-impl CompactionQueue {
+impl FlushQueue {
     pub fn request(&mut self, shards: Vec<ShardId>) {
-        // Another compaction of the current shard would only produce a second, small file.
+        // Another flush of the current shard would only produce a second, small file.
         let in_progress = self.in_progress.as_ref().map(|in_progress| in_progress.shard);
         self.requested.extend(shards.into_iter().filter(|shard| Some(*shard) != in_progress));
     }
@@ -96,27 +96,27 @@ impl CompactionQueue {
 }
 
 impl Peer {
-    /// Starts the next compaction, unless one is in progress.
-    pub(super) fn start_next_compaction(&mut self) {
-        while self.compactions.in_progress.is_none() {
-            let Some((shard, merges)) = self.compactions.take_next() else { return };
+    /// Starts the next flush, unless one is in progress.
+    pub(super) fn start_next_flush(&mut self) {
+        while self.flushes.in_progress.is_none() {
+            let Some((shard, merges)) = self.flushes.take_next() else { return };
             if shard == ShardId::META {
-                self.compact_metadata();
+                self.flush_metadata();
             } else {
-                self.compact_slot(shard, merges);
+                self.flush_slot(shard, merges);
             }
         }
     }
 
-    fn compact_metadata(&mut self) {
+    fn flush_metadata(&mut self) {
         let Some(indexes) = self.shards.indexes(ShardId::META) else { return };
         if indexes.applied > indexes.base {
             let state = ShardState::Metadata(Arc::clone(&self.meta));
-            self.start_compaction(ShardId::META, indexes.applied, 0, state, Vec::new(), BTreeSet::new());
+            self.start_flush(ShardId::META, indexes.applied, 0, state, Vec::new(), BTreeSet::new());
         }
     }
 
-    fn compact_slot(&mut self, shard: ShardId, merges: bool) {
+    fn flush_slot(&mut self, shard: ShardId, merges: bool) {
         let Some(indexes) = self.shards.indexes(shard) else { return };
         let Some(replica) = self.slots.get(&shard) else { return };
         let merged = if merges || replica.files.len() > FILES_MAX {
@@ -127,43 +127,42 @@ impl Peer {
         if indexes.applied == indexes.base && !merges {
             return;
         }
-        let inputs = self.compaction_inputs(shard, &merged);
+        let inputs = self.flush_inputs(shard, &merged);
         let Some(replica) = self.slots.get(&shard) else { return };
         let (state_id, state) = (replica.state_id, ShardState::Slot(Box::new(replica.slot.clone())));
-        self.start_compaction(shard, indexes.applied, state_id, state, inputs, merged);
+        self.start_flush(shard, indexes.applied, state_id, state, inputs, merged);
     }
 
-    fn start_compaction(
+    fn start_flush(
         &mut self,
         shard: ShardId,
         index: u64,
         state_id: u64,
         state: ShardState,
-        inputs: Vec<CompactionInput>,
+        inputs: Vec<FlushInput>,
         merged: BTreeSet<SortedFileId>,
     ) {
         let replica = self.slots.get(&shard).map(|replica| replica.replica).unwrap_or_default();
         let file = SortedFileId { shard, replica, generation: self.rng.next_u64() };
-        self.compactions.in_progress =
-            Some(InProgress { shard, index, state_id, file, merged: merged.clone() });
-        let compaction = Compaction { shard, index, state, file, inputs, merged };
-        self.actions.push(Action::Compact(compaction));
+        self.flushes.in_progress = Some(InProgress { shard, index, state_id, file, merged: merged.clone() });
+        let flush = Flush { shard, index, state, file, inputs, merged };
+        self.actions.push(Action::Flush(flush));
     }
 
     /// The files of a slot to merge now.
     fn files_to_merge(&mut self, shard: ShardId) -> BTreeSet<SortedFileId> {
-        if !self.compactions.may_merge(shard, self.ticks) {
+        if !self.flushes.may_merge(shard, self.ticks) {
             return BTreeSet::new();
         }
         let Some(replica) = self.slots.get(&shard) else { return BTreeSet::new() };
         let mut chosen = self.config.merge.select_files(&replica.file_usage());
-        let rewrites = self.compactions.rewrites.extract_if(.., |file| file.shard == shard);
+        let rewrites = self.flushes.rewrites.extract_if(.., |file| file.shard == shard);
         chosen.extend(rewrites.filter(|file| replica.files.contains_key(file)));
         chosen
     }
 
     /// The records in the shard's log and in these files, by partition and offset.
-    fn compaction_inputs(&self, shard: ShardId, merged: &BTreeSet<SortedFileId>) -> Vec<CompactionInput> {
+    fn flush_inputs(&self, shard: ShardId, merged: &BTreeSet<SortedFileId>) -> Vec<FlushInput> {
         let Some(replica) = self.slots.get(&shard) else { return Vec::new() };
         let moves = |chunk: &&Chunk| match chunk.location {
             ChunkLocation::Log(_) => true,
@@ -175,66 +174,65 @@ impl Peer {
                 // Prefer the position on disk to a cached copy, because the new file may refer to it.
                 let source = self.log_source(shard, chunk).or_else(|| self.source(shard, chunk));
                 let source = source.expect("a replica has all records of its state");
-                inputs.push(CompactionInput { partition, first: chunk.first, bytes: chunk.bytes, source });
+                inputs.push(FlushInput { partition, first: chunk.first, bytes: chunk.bytes, source });
             }
         }
         inputs
     }
 
-    /// Handles the result of a compaction.
-    pub(super) fn compacted(&mut self, shard: ShardId, result: Result<Compacted, String>) {
-        let Some(done) = self.compactions.in_progress.take_if(|in_progress| in_progress.shard == shard)
-        else {
+    /// Handles the result of a flush.
+    pub(super) fn flushed(&mut self, shard: ShardId, result: Result<Flushed, String>) {
+        let Some(done) = self.flushes.in_progress.take_if(|in_progress| in_progress.shard == shard) else {
             return;
         };
         let is_current = shard == ShardId::META
             || self.slots.get(&shard).is_some_and(|replica| replica.state_id == done.state_id);
         match result {
-            Ok(compacted) if is_current && compacted.state.len() <= self.config.base_bytes_max => {
-                self.install_compaction(&done, compacted);
+            Ok(flushed) if is_current && flushed.state.len() <= self.config.base_bytes_max => {
+                self.install_flush(&done, flushed);
             }
             // A snapshot has replaced the state, or the state is too large for the log. Keep the entries in the log.
-            Ok(Compacted { file, .. }) => {
+            Ok(Flushed { file, .. }) => {
                 self.actions.extend(file.map(|file| Action::RemoveFiles(vec![file.id])));
             }
-            // The next disk event requests the compaction again.
+            // The next disk event requests the flush again.
             Err(_) => {
                 if !done.merged.is_empty() {
-                    self.compactions.merge_after.insert(shard, self.ticks + RETRY_TICKS);
+                    self.flushes.merge_after.insert(shard, self.ticks + RETRY_TICKS);
                 }
                 if self.disk_full {
                     // It may be the one that frees the space of deleted records.
-                    self.compactions.changed.insert(shard);
+                    self.flushes.changed.insert(shard);
                 }
                 self.actions.push(Action::RemoveFiles(vec![done.file]));
             }
         }
-        self.start_next_compaction();
+        self.start_next_flush();
     }
 
-    /// Makes the compacted state the base of the shard's log.
-    fn install_compaction(&mut self, done: &InProgress, compacted: Compacted) {
+    /// Makes the flushed state the base of the shard's log.
+    fn install_flush(&mut self, done: &InProgress, flushed: Flushed) {
         let InProgress { shard, index, merged, .. } = done;
-        let Compacted { file, state, files: base_files } = compacted;
+        let Flushed { file, state, files: base_files } = flushed;
         let mut files = Vec::new();
         if let Some(replica) = self.slots.get_mut(shard) {
             replica.files.extend(file.map(|file| (file.id, file)));
-            replica.slot.compacted(*index, merged, file.map(|file| file.id));
+            replica.slot.flushed(*index, merged, file.map(|file| file.id));
             replica.state_bytes = state.len();
             // Keep the files that the new base or the current state refers to.
             let mut used = replica.slot.files();
             used.extend(&base_files);
             let dead: Vec<_> = replica.files.extract_if(.., |id, _| !used.contains(id)).collect();
             files = replica.files.values().filter(|file| base_files.contains(&file.id)).copied().collect();
-            self.compactions.delete_when_durable(dead.into_iter().map(|(id, _)| id).collect());
-            self.compactions.changed.insert(*shard);
+            self.flushes.delete_when_durable(dead.into_iter().map(|(id, _)| id).collect());
+            self.flushes.changed.insert(*shard);
         }
-        self.shards.compact(*shard, *index, SnapshotData { state, files });
+        self.shards.flush(*shard, *index, SnapshotData { state, files });
     }
 
     /// Deletes the files whose last reference was dropped by a durable write.
     pub(super) fn written(&mut self, number: u64) {
-        let pending_deletions = &mut self.compactions.pending_deletions;
+        let pending_deletions = &mut self.flushes.pending_deletions;
         let due = pending_deletions.extract_if(.., |(write, _)| write.is_some_and(|write| write <= number));
         let files: Vec<_> = due.flat_map(|(_, files)| files).collect();
         if !files.is_empty() {
@@ -247,7 +245,7 @@ impl Peer {
         if !self.ticks.is_multiple_of(MERGE_TICKS) {
             return;
         }
-        for shard in std::mem::take(&mut self.compactions.changed) {
+        for shard in std::mem::take(&mut self.flushes.changed) {
             let Some(replica) = self.slots.get_mut(&shard) else { continue };
             let files = replica.file_usage();
             replica.live_bytes = files.iter().map(|file| file.live_bytes).sum();
@@ -257,18 +255,18 @@ impl Peer {
             let unused: u64 =
                 files.iter().filter(|file| file.live_bytes == 0).map(FileUsage::dead_bytes).sum();
             let frees_much = unused > replica.state_bytes as u64 || (unused > 0 && self.disk_full);
-            let may_merge = self.compactions.may_merge(shard, self.ticks);
+            let may_merge = self.flushes.may_merge(shard, self.ticks);
             if frees_much || (may_merge && !self.config.merge.select_files(&files).is_empty()) {
-                self.compactions.merges.insert(shard);
+                self.flushes.merges.insert(shard);
             }
         }
     }
 
     /// Schedules a file to be rewritten, because it pins a log segment with little live data.
     pub(super) fn rewrite_file(&mut self, file: SortedFileId) {
-        self.compactions.rewrites.insert(file);
-        self.compactions.merges.insert(file.shard);
-        self.start_next_compaction();
+        self.flushes.rewrites.insert(file);
+        self.flushes.merges.insert(file.shard);
+        self.start_next_flush();
     }
 }
 
