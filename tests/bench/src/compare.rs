@@ -48,8 +48,8 @@ pub fn compare(
     // `tests/bench/run` starts this program there.
     let repository = Path::new(".");
     if let Some(run) = &options.from {
-        let WrittenReport { commit, results } = WrittenReport::read_json(run)?;
-        return pages::update(repository, &results, &commit);
+        let WrittenReport { results } = WrittenReport::read_json(run)?;
+        return pages::update(repository, &results);
     }
     let (contenders, absent) = chosen(options, contenders, absent)?;
     let mut results = Results::default();
@@ -88,7 +88,7 @@ pub fn compare(
     }
     print(&report.text())?;
     if options.update_docs {
-        pages::update(repository, &report.results, &report.commit)?;
+        pages::update(repository, &report.results)?;
     }
     Ok(())
 }

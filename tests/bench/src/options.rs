@@ -31,7 +31,7 @@ pub struct Options {
     /// With --update-docs: take the figures from the JSON of an earlier run, without measuring
     #[arg(long, value_name = "FILE", requires = "update_docs")]
     pub from: Option<PathBuf>,
-    /// The commit that the documentation names beside its figures
+    /// The measured commit, for the JSON
     #[arg(long, value_name = "TEXT", env = "HCUBE_COMMIT", default_value = "")]
     pub commit: String,
     /// Do not measure the limits of the machine

@@ -1,7 +1,7 @@
 //! Writes the figures of a run into the tables of `docs/benchmarks.md`, and the most important ones into the README.
 //!
-//! A table stands between `<!-- figures: NAME -->` and `<!-- end -->`. Its first cell has the measured commit. A table keeps its
-//! old figures if this run lacks one of its rows or columns.
+//! A table stands between `<!-- figures: NAME -->` and `<!-- end -->`. It keeps its old figures if this run lacks one of its
+//! rows or columns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +26,7 @@ struct FigureTable {
     figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 5] = [
+const TABLES: [FigureTable; 6] = [
     FigureTable {
         name: "comparison",
         columns: &[
@@ -38,52 +38,52 @@ const TABLES: [FigureTable; 5] = [
             ("Kafka", "kafka-default"),
         ],
         rows: &[
-            ("W1 one message in flight, messages/s", "w1"),
-            ("W1 latency, p99 in ms", "w1-p99"),
-            ("W2 64 callers with a message in flight each, messages/s", "w2"),
-            ("W2 latency, p99 in ms", "w2-p99"),
-            ("W3 batches of 256-byte messages, messages/s", "w3-256"),
-            ("W3 batches of 1 KiB messages, MB/s", "w3-1k"),
-            ("W3 bytes written to disks for each of these bytes", "w3-1k-written"),
-            ("W3 batches of 16 KiB messages, MB/s", "w3-16k"),
-            ("W4 256 such callers and 100 topics, messages/s", "w4"),
-            ("W5 one consumer reads back, messages/s", "w5"),
-            ("W6 50 subscribers receive each message, deliveries/s", "w6"),
-            ("W6 delivery at 200 messages/s, p99 in ms", "w6-p99"),
-            ("W7 pause after `kill -9` of the leader, ms", "w7-gap"),
-            ("W8 start to the first acknowledgement, ms", "w8-start"),
-            ("W8 memory of an idle server, MiB", "w8-idle"),
-            ("W8 memory of all servers after W3, MiB", "w8-loaded"),
+            ("one message in flight, messages/s", "w1"),
+            ("one message in flight, p99 in ms", "w1-p99"),
+            ("64 messages in flight, messages/s", "w2"),
+            ("64 messages in flight, p99 in ms", "w2-p99"),
+            ("256 messages in flight to 100 topics, messages/s", "w4"),
+            ("batches of 256-byte messages, messages/s", "w3-256"),
+            ("batches of 1 KiB messages, MB/s", "w3-1k"),
+            ("batches of 1 KiB messages, bytes written to disks for each byte", "w3-1k-written"),
+            ("batches of 16 KiB messages, MB/s", "w3-16k"),
+            ("one consumer reads a stored topic, messages/s", "w5"),
+            ("50 subscribers receive each message, deliveries/s", "w6"),
+            ("pause after `kill -9` of the leader, ms", "w7-gap"),
+            ("start to the first acknowledgement, ms", "w8-start"),
+            ("memory of an idle server, MiB", "w8-idle"),
+            ("memory of all servers after the batches, MiB", "w8-loaded"),
         ],
         figure: median,
     },
     FigureTable {
-        name: "growth",
+        name: "topics",
         columns: &[
-            ("1 topic", "topics-1"),
-            ("10", "topics-10"),
-            ("100", "topics-100"),
-            ("1,000", "topics-1000"),
-            ("10,000", "topics-10000"),
-            ("3 peers", "peers-3"),
-            ("5", "peers-5"),
-            ("8", "peers-8"),
-            ("16", "peers-16"),
+            ("10 topics", "10"),
+            ("100 topics", "100"),
+            ("1,000 topics", "1000"),
+            ("10,000 topics", "10000"),
         ],
-        rows: &[("W2, to one of the topics", "w2"), ("W4, to all topics", "w4")],
-        figure: |results, size, load| median(results, "hcube", &format!("w9-{load}-{size}")),
+        rows: GROWTH_ROWS,
+        figure: |results, topics, load| growth(results, &format!("{load}-topics"), topics, "1"),
+    },
+    FigureTable {
+        name: "peers",
+        columns: &[("5 peers", "5"), ("8 peers", "8"), ("16 peers", "16")],
+        rows: GROWTH_ROWS,
+        figure: |results, peers, load| growth(results, &format!("{load}-peers"), peers, "3"),
     },
     FigureTable {
         name: "work queues",
         columns: &[("hcube", "hcube"), ("NATS", "nats-default")],
         rows: &[
-            ("1 consumer, 1 message a pull", "w10-1"),
-            ("8 consumers", "w10-8"),
-            ("32 consumers", "w10-32"),
-            ("1 consumer, 100 messages a pull", "w10-1x100"),
-            ("8 consumers", "w10-8x100"),
-            ("32 consumers", "w10-32x100"),
-            ("1 consumer in order, 10,000 messages a pull", "w10-ordered"),
+            ("1 consumer, 1 message a pull, messages/s", "w10-1"),
+            ("8 consumers, 1 message a pull, messages/s", "w10-8"),
+            ("32 consumers, 1 message a pull, messages/s", "w10-32"),
+            ("1 consumer, 100 messages a pull, messages/s", "w10-1x100"),
+            ("8 consumers, 100 messages a pull, messages/s", "w10-8x100"),
+            ("32 consumers, 100 messages a pull, messages/s", "w10-32x100"),
+            ("1 consumer in order, 10,000 messages a pull, messages/s", "w10-ordered"),
             ("delivery from an idle queue, p50 in ms", "w10-p50"),
         ],
         figure: median,
@@ -91,33 +91,36 @@ const TABLES: [FigureTable; 5] = [
     FigureTable {
         name: "Java",
         columns: &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")],
-        rows: &[("W12 200 consumers commit after each message, commits/s", "w12")],
+        rows: &[("200 consumers commit after each message, commits/s", "w12")],
         figure: median,
     },
     FigureTable {
         name: "TLS",
-        columns: &[
-            ("W1", "w1"),
-            ("W2", "w2"),
-            ("W3 256 B", "w3-256"),
-            ("W3 1 KiB", "w3-1k"),
-            ("W3 16 KiB", "w3-16k"),
-            ("W5", "w5"),
-            ("W6", "w6"),
+        columns: &[("rate with TLS / without", "hcube-tls")],
+        rows: &[
+            ("one message in flight", "w1"),
+            ("64 messages in flight", "w2"),
+            ("batches of 256-byte messages", "w3-256"),
+            ("batches of 1 KiB messages", "w3-1k"),
+            ("batches of 16 KiB messages", "w3-16k"),
+            ("one consumer reads a stored topic", "w5"),
+            ("50 subscribers receive each message", "w6"),
         ],
-        rows: &[("rate with TLS / without", "hcube-tls")],
-        figure: |results, metric, system| {
+        figure: |results, system, metric| {
             Some(median(results, system, metric)? / median(results, "hcube", metric)?)
         },
     },
 ];
 
-/// Rows of the comparison in the README, and their columns. Kafka's W1 is left out, because it is faster with fewer topics.
-const HEADLINES: [(&str, &[&str]); 4] = [
-    ("W1 one message in flight, messages/s", &["hcube", "NATS"]),
-    ("W3 batches of 1 KiB messages, MB/s", &["hcube", "NATS", "Kafka"]),
-    ("W7 pause after `kill -9` of the leader, ms", &["hcube", "NATS", "Kafka"]),
-    ("W8 memory of an idle server, MiB", &["hcube", "NATS", "Kafka"]),
+const GROWTH_ROWS: &[(&str, &str)] =
+    &[("64 messages in flight to one of the topics", "w2"), ("256 messages in flight to all topics", "w4")];
+
+/// Rows of the comparison in the README.
+const HEADLINES: [&str; 4] = [
+    "64 messages in flight, messages/s",
+    "batches of 1 KiB messages, MB/s",
+    "pause after `kill -9` of the leader, ms",
+    "memory of an idle server, MiB",
 ];
 const HEADLINE_COLUMNS: [&str; 3] = ["hcube", "NATS", "Kafka"];
 
@@ -125,13 +128,19 @@ fn median(results: &Results, system: &str, metric: &str) -> Option<f64> {
     results.spread(system, metric).map(|spread| spread.median)
 }
 
+/// The rate at a step of a series, divided by that at its first step.
+fn growth(results: &Results, series: &str, step: &str, first: &str) -> Option<f64> {
+    let rate = |step: &str| median(results, "hcube", &format!("w9-{series}-{step}"));
+    Some(rate(step)? / rate(first)?)
+}
+
 /// Updates both pages below `root`, the directory of the repository.
-pub fn update(root: &Path, results: &Results, commit: &str) -> Result<()> {
+pub fn update(root: &Path, results: &Results) -> Result<()> {
     let read = |page: &str| {
         let path = root.join(page);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     };
-    let benchmarks = benchmarks(&read(BENCHMARKS)?, results, commit)?;
+    let benchmarks = benchmarks(&read(BENCHMARKS)?, results)?;
     let readme = readme(&read(README)?, &benchmarks)?;
     for (page, text) in [(BENCHMARKS, benchmarks), (README, readme)] {
         std::fs::write(root.join(page), text).with_context(|| format!("cannot write {page}"))?;
@@ -139,10 +148,10 @@ pub fn update(root: &Path, results: &Results, commit: &str) -> Result<()> {
     Ok(())
 }
 
-fn benchmarks(page: &str, results: &Results, commit: &str) -> Result<String> {
+fn benchmarks(page: &str, results: &Results) -> Result<String> {
     let mut page = page.to_owned();
     for table in &TABLES {
-        page = with_table(&page, table.name, |old| Ok(table.rendered(old, results, commit)))?;
+        page = with_table(&page, table.name, |old| Ok(table.rendered(old, results)))?;
     }
     Ok(page)
 }
@@ -181,7 +190,7 @@ fn head(titles: impl IntoIterator<Item = String>) -> String {
 }
 
 impl FigureTable {
-    fn rendered(&self, old: &str, results: &Results, commit: &str) -> String {
+    fn rendered(&self, old: &str, results: &Results) -> String {
         let old: Vec<Vec<String>> = old.lines().map(cells).collect();
         let old_cell = |line: usize, at: usize| old.get(line).and_then(|cells| cells.get(at)).cloned();
         let figure = |column, key| (self.figure)(results, column, key);
@@ -189,9 +198,9 @@ impl FigureTable {
         let has_column = |column| self.rows.iter().any(|(_, key)| figure(column, key).is_some());
         let is_measured = self.rows.iter().all(|(_, key)| has_row(key))
             && self.columns.iter().all(|(_, column)| has_column(column));
-        let corner = if is_measured { format!("at {commit}") } else { old_cell(0, 0).unwrap_or_default() };
-        let mut text =
-            head([corner].into_iter().chain(self.columns.iter().map(|(title, _)| (*title).to_owned())));
+        let mut text = head(
+            [String::new()].into_iter().chain(self.columns.iter().map(|(title, _)| (*title).to_owned())),
+        );
         for (line, (title, key)) in (2..).zip(self.rows) {
             let figures = (1..).zip(self.columns).map(|(at, (_, column))| {
                 let cell = if is_measured { figure(column, key).map(number) } else { old_cell(line, at) };
@@ -210,14 +219,13 @@ fn headlines(comparison: &str) -> Result<String> {
     let rows: BTreeMap<&str, &Vec<String>> =
         lines.iter().filter_map(|cells| Some((cells.first()?.as_str(), cells))).collect();
     let mut text = head(["", "hcube", "NATS JetStream", "Apache Kafka"].map(str::to_owned));
-    for (title, shown) in HEADLINES {
+    for title in HEADLINES {
         let figures = rows.get(title).with_context(|| format!("the comparison has no row {title}"))?;
         ensure!(figures.len() == titles.len(), "{title}: a row has {} cells", figures.len());
         let figure = |column: &str| {
-            let at = titles.iter().position(|title| title == column).filter(|_| shown.contains(&column));
+            let at = titles.iter().position(|title| title == column);
             at.map(|at| figures[at].clone()).unwrap_or_default()
         };
-        let (_workload, title) = title.split_once(' ').unwrap_or_default();
         text += &row(&[vec![title.to_owned()], HEADLINE_COLUMNS.map(figure).to_vec()].concat());
     }
     Ok(text)
@@ -235,12 +243,21 @@ mod tests {
     fn the_committed_tables_have_the_rows_and_columns_of_this_program() {
         let page = committed(BENCHMARKS);
         if std::env::var_os("HCUBE_BLESS").is_some() {
-            return update(Path::new("../.."), &Results::default(), "").unwrap();
+            return update(Path::new("../.."), &Results::default()).unwrap();
         }
         let how = "to update it: HCUBE_BLESS=1 cargo test -p hcube-compare pages";
-        assert!(benchmarks(&page, &Results::default(), "").unwrap() == page, "{BENCHMARKS} differs; {how}");
+        assert!(benchmarks(&page, &Results::default()).unwrap() == page, "{BENCHMARKS} differs; {how}");
         let start = committed(README);
         assert!(readme(&start, &page).unwrap() == start, "{README} differs; {how}");
+    }
+
+    #[test]
+    fn growth_is_relative_to_the_first_step() {
+        let mut results = Results::default();
+        results.add("hcube", "w9-w2-peers-5", 100.0);
+        assert_eq!(growth(&results, "w2-peers", "5", "3"), None);
+        results.add("hcube", "w9-w2-peers-3", 200.0);
+        assert_eq!(growth(&results, "w2-peers", "5", "3"), Some(0.5));
     }
 
     #[test]
@@ -251,15 +268,15 @@ mod tests {
             rows: &[("one", "w1"), ("two", "w2")],
             figure: median,
         };
-        let old = "| at x | a | b |\n|---|---|---|\n| one | 1 | 2 |\n| two | 3 | |\n";
+        let old = "| | a | b |\n|---|---|---|\n| one | 1 | 2 |\n| two | 3 | |\n";
         let rendered = |measured: &[(&str, &str)]| {
             let mut results = Results::default();
             measured.iter().for_each(|(system, metric)| results.add(system, metric, 1234.0));
-            table.rendered(old, &results, "y")
+            table.rendered(old, &results)
         };
         assert_eq!(rendered(&[("a", "w1"), ("b", "w1")]), old);
         assert_eq!(rendered(&[("a", "w1"), ("a", "w2")]), old);
-        let new = "| at y | a | b |\n|---|---|---|\n| one | 1,234 | 1,234 |\n| two | 1,234 | |\n";
+        let new = "| | a | b |\n|---|---|---|\n| one | 1,234 | 1,234 |\n| two | 1,234 | |\n";
         assert_eq!(rendered(&[("a", "w1"), ("b", "w1"), ("a", "w2")]), new);
     }
 }

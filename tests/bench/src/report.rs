@@ -33,7 +33,6 @@ pub struct ComparisonReport {
 /// The part of a report that the documentation needs.
 #[derive(Debug, Deserialize)]
 pub struct WrittenReport {
-    pub commit: String,
     pub results: Results,
 }
 
@@ -315,7 +314,6 @@ mod tests {
         let path = dir.path().join("run.json");
         report.write_json(&path).unwrap();
         let written = WrittenReport::read_json(&path).unwrap();
-        assert_eq!(written.commit, "abc");
         assert_eq!(written.results.spread("hcube", "w1").unwrap().median, 10.0);
     }
 

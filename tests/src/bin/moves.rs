@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hcube_tests::bulk::{BATCH_BYTES, BUSY_PAUSE, batch, in_parallel, print_progress, retry_until_ok};
-use hcube_tests::goal_table::{goal_table, list, print_result};
+use hcube_tests::figure_table::{figure_table, list, print_result};
 use hcube_tests::{LocalCluster, Shape, http};
 
 const TOPIC: &str = "orders";
@@ -22,8 +22,6 @@ const MEASUREMENT: Duration = Duration::from_secs(20);
 const LEADERS: u32 = 5;
 /// Pause before a refused publish is retried. It limits the precision of the measured gaps.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How much longer the slowest publishes may take while a peer joins.
-const JOINING_P99_RATIO: f64 = 3.0;
 /// Clock ticks per second (USER_HZ, proc(5)).
 const TICKS: f64 = 100.0;
 
@@ -175,15 +173,11 @@ fn main() -> ExitCode {
     print_progress(&format!("leaders killed: {killed:.0?} ms"));
     let quiet_p99 = quantile(&quiet, 0.99);
     let idle_max = idle.iter().copied().fold(0.0, f64::max);
-    print_result(&goal_table(&[
-        ("publish, p99 in ms", format!("{quiet_p99:.0}"), ""),
-        (
-            "the same while a ninth peer joins",
-            format!("{:.0}", quantile(&joining, 0.99)),
-            &format!("{:.0}", JOINING_P99_RATIO * quiet_p99),
-        ),
-        ("longest publish when a leader is stopped, ms", list(&handed_over, 0), "100"),
-        ("longest publish when a leader is killed, ms", list(&killed, 0), "2,000"),
-        ("CPU time of an idle peer, % of a core", format!("{idle_max:.1}"), "2"),
+    print_result(&figure_table(&[
+        ("publish, p99 in ms", format!("{quiet_p99:.0}")),
+        ("publish while a ninth peer joins, p99 in ms", format!("{:.0}", quantile(&joining, 0.99))),
+        ("longest publish when a leader is stopped, ms", list(&handed_over, 0)),
+        ("longest publish when a leader is killed, ms", list(&killed, 0)),
+        ("CPU time of an idle peer, % of a core", format!("{idle_max:.1}")),
     ]))
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use hcube_tests::bulk::{BATCH_BYTES, BUSY_PAUSE, batch, in_parallel, print_progress, retry_until_ok};
-use hcube_tests::goal_table::{goal_table, print_result};
+use hcube_tests::figure_table::{figure_table, print_result};
 use hcube_tests::{LocalCluster, Shape};
 
 /// Segments of a log after flushes have caught up.
@@ -91,9 +91,9 @@ fn main() -> ExitCode {
     let [after_sigterm, after_kill] =
         [false, true].map(|kill| restart(&cluster, "when records have moved into sorted files", kill));
     print_progress(&format!("{} MB are on disk", disk_bytes(&cluster.data_dir(0)) / 1_000_000));
-    print_result(&goal_table(&[
-        ("ready after SIGTERM, s", after_sigterm, "10"),
-        ("ready after `kill -9`, s", after_kill, "10"),
-        ("ready after `kill -9` right after the last publish, s", under_load, ""),
+    print_result(&figure_table(&[
+        ("ready after SIGTERM, s", after_sigterm),
+        ("ready after `kill -9`, s", after_kill),
+        ("ready after `kill -9` right after the last publish, s", under_load),
     ]))
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hcube_tests::bulk::{BUSY_PAUSE, print_progress, retry_until_ok};
-use hcube_tests::goal_table::{goal_table, list, print_result};
+use hcube_tests::figure_table::{figure_table, list, print_result};
 use hcube_tests::tmpfs::Tmpfs;
 use hcube_tests::{LocalCluster, Shape, http};
 use serde_json::{Value, json};
@@ -322,17 +322,14 @@ fn main() -> ExitCode {
     let Some(last) = days.last() else { return ExitCode::FAILURE };
     // In the first days, little is retained.
     let highest = days.iter().skip(4).map(Usage::overhead).fold(0.0, f64::max);
-    print_result(&goal_table(&[
-        ("bytes on disk for each retained byte", format!("{:.2}", last.overhead()), "1.5"),
-        ("the same at its highest, from day 5 on", format!("{highest:.2}"), "1.5"),
-        (
-            "bytes written for each published one",
-            format!("{:.1}", last.written as f64 / last.published.max(1) as f64),
-            "",
-        ),
-        ("bytes received for each one missed in a day", list(&caught_up, 2), "1.5"),
-        ("memory, MB", (last.memory / 1_000_000).to_string(), ""),
-        ("start after `kill -9` of all peers, s", format!("{restart:.1}"), ""),
-        ("all replicas complete after a full disk was enlarged, s", recovery, ""),
+    print_progress(&format!("start after `kill -9` of all peers, s: {restart:.1}"));
+    print_progress(&format!("all replicas complete after a full disk was enlarged, s: {recovery}"));
+    let written = last.written as f64 / last.published.max(1) as f64;
+    print_result(&figure_table(&[
+        ("bytes on disk for each retained byte", format!("{:.2}", last.overhead())),
+        ("bytes on disk for each retained byte, highest from day 5 on", format!("{highest:.2}")),
+        ("bytes written for each published byte", format!("{written:.1}")),
+        ("bytes received for each byte missed in a day", list(&caught_up, 2)),
+        ("memory, MB", (last.memory / 1_000_000).to_string()),
     ]))
 }

@@ -1,18 +1,14 @@
-//! Prints figures beside their goals, as tables of `docs/benchmarks.md`.
+//! Prints figures as tables of `docs/benchmarks.md`.
 
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// A row: what was measured, the figures and the goal, which may be empty.
-pub type GoalRow<'a> = (&'a str, String, &'a str);
-
-/// The table in Markdown.
+/// The table in Markdown. Each row has a title and its figures.
 #[must_use]
-pub fn goal_table(rows: &[GoalRow<'_>]) -> String {
-    let mut text = "| | measured | goal |\n|---|---|---|\n".to_owned();
-    for (title, figures, goal) in rows {
-        let space = if goal.is_empty() { "" } else { " " };
-        text += &format!("| {title} | {figures} |{space}{goal} |\n");
+pub fn figure_table(rows: &[(&str, String)]) -> String {
+    let mut text = "| | measured |\n|---|---|\n".to_owned();
+    for (title, figures) in rows {
+        text += &format!("| {title} | {figures} |\n");
     }
     text
 }
