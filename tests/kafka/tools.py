@@ -114,7 +114,12 @@ class Tools(unittest.TestCase):
             self.assertRegex(run([*smoke_test, "run"]), "(?s)ALL-RECORDS-DELIVERED.*SUCCESS")
 
     def test_mirror_maker_moves_messages_settings_and_groups(self) -> None:
-        old = self.enterContext(kafka(1))
+        self.mirror(self.enterContext(kafka(1)), self.cube)
+
+    def test_mirror_maker_moves_them_back_to_kafka(self) -> None:
+        self.mirror(self.cube, self.enterContext(kafka(1)))
+
+    def mirror(self, old: Cluster, new: Cluster) -> None:
         old.create("orders", 2, {"cleanup.policy": "compact"})
         producer = Producer({"bootstrap.servers": old.servers})
         for number in range(100):
@@ -125,17 +130,22 @@ class Tools(unittest.TestCase):
         billing.commit(offsets=[TopicPartition("orders", 1, 100)], asynchronous=False)
         billing.close()
         with open("examples/kafka/mirror-maker.properties") as example:
-            settings = example.read().replace("kafka:9092", old.servers).replace("127.0.0.1:8000", self.cube.servers)
+            settings = example.read().replace("kafka:9092", old.servers).replace("127.0.0.1:8000", new.servers)
+        if len(new.ports) == 1:
+            for topic in ["", "checkpoints.topic.", "offset-syncs.topic."]:
+                settings += f"{topic}replication.factor = 1\n"
+            for topic in ["offset", "status", "config"]:
+                settings += f"{topic}.storage.replication.factor = 1\n"
         file = old.directory / "mirror-maker.properties"
         file.write_text(settings)
         command = java("org.apache.kafka.connect.mirror.MirrorMaker", str(file), "--clusters", "hcube")
         with running("mirror-maker", command):
-            moved = consumer(self.cube, "billing")
+            moved = consumer(new, "billing")
             eventually("the group", lambda: committed(moved) == 100)
             moved.close()
-        copies = read(self.cube, "orders", 100)
+        copies = read(new, "orders", 100)
         self.assertEqual((len(copies), copies), (100, read(old, "orders", 100)))
-        self.assertRegex(tool(self.cube, "TopicCommand", "--describe --topic orders"), "Count: 2.*policy=compact")
+        self.assertRegex(tool(new, "TopicCommand", "--describe --topic orders"), "Count: 2.*policy=compact")
 
 
 if __name__ == "__main__":
