@@ -41,9 +41,9 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "R", value_parser = parse_replication)]
         replication: Option<u8>,
     },
-    /// Move all replicas away from a peer, so that it can be removed
+    /// Move all replicas away from the peer with the highest label, so that it can be removed
     Drain {
-        /// Label or number of the peer [default: the highest vertex]
+        /// Label or number of the peer. All peers with higher labels must be draining [default: the highest vertex]
         #[arg(value_name = "LABEL")]
         peer: Option<String>,
         #[command(flatten)]
