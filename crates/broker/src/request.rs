@@ -415,7 +415,7 @@ pub enum Answer {
     },
     Pulled {
         /// The first offset to deliver. The first batch may start with older records. They are not deleted, unless the
-        /// response is from a peer of the first release.
+        /// response is from a peer of feature level 1.
         from: u64,
         batches: Vec<StoredBatch>,
         /// Records below this offset are committed. Other replicas may have a higher value.

@@ -8,7 +8,7 @@
 //! To change a format: add a constant for the new level, document what it adds, set [`NEWEST`] to it, and use the new
 //! format only if [`Meta::feature_level`](crate::meta::Meta::feature_level) has reached it.
 
-/// The formats of the first release.
+/// The oldest formats.
 pub const BASE: u32 = 1;
 /// Members can change their addresses: [`Change::SetAddresses`](crate::meta::Change::SetAddresses) in the log of the
 /// metadata shard, and the message `Addresses` on links between peers that both support this level.

@@ -51,7 +51,7 @@ pub(crate) struct TopicChunk {
     pub from: u64,
     pub batches: Vec<StoredBatch>,
     pub high_watermark: u64,
-    /// The first offset that is not deleted. Peers of the first release return complete batches, which may begin before it.
+    /// The first offset that is not deleted. Peers of feature level 1 return complete batches, which may begin before it.
     pub log_start: u64,
     pub path: Vec<Vertex>,
 }

@@ -11,7 +11,7 @@ pub struct ClusterQuery {
 }
 
 impl ClusterQuery {
-    /// Parses a query string without its `?`. Other parameters are ignored, as in the first release.
+    /// Parses a query string without its `?`. Other parameters are ignored, as by peers of feature level 1.
     ///
     /// # Errors
     /// `invalid-argument`.

@@ -26,7 +26,7 @@ impl Client {
     }
 
     /// Returns members, slots and edges as all members report them: with the state of each member, and the leader of each
-    /// slot. Peers of the first release return only what they know themselves, as [`Client::cluster`] does.
+    /// slot. Peers of feature level 1 return only what they know themselves, as [`Client::cluster`] does.
     ///
     /// # Errors
     /// See [`Error`].
