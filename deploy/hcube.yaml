@@ -325,6 +325,18 @@ spec:
                       default: {}
                   description: Clients that are not pods of the allowed namespaces, and limits for all clients.
                   properties:
+                    allowedOrigins:
+                      description: Origins of web pages that may use the HTTP API (CORS), such as `https://shop.example`. They need a token like any client. There are none by default. A change restarts the peers one at a time.
+                      items:
+                        maxLength: 300
+                        pattern: ^[A-Za-z][A-Za-z0-9+.-]*://[^/*,@?# ]+/?$
+                        type: string
+                      maxItems: 64
+                      type: array
+                    console:
+                      description: Whether the peers serve the web console. The default is true. A change restarts the peers one at a time.
+                      nullable: true
+                      type: boolean
                     issuers:
                       description: Further OpenID Connect issuers whose tokens are accepted, for example of a CI system. Their identities have no rights without a HypercubeGrant. A change restarts the peers one at a time.
                       items:

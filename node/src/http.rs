@@ -16,6 +16,7 @@ mod groups;
 mod host;
 mod kafka_groups;
 mod origin;
+mod peer;
 mod publish;
 mod publish_stream;
 mod publishers;

@@ -2,12 +2,14 @@
 //!
 //! Shared by the binaries `hcube-node` and `hcube`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use hcube_api::origin::WebOrigin;
 use hcube_core::{feature, limits};
 use hcube_process::{ShutdownSignal, ShutdownSignals};
 use tokio::time::{Instant, sleep_until};
@@ -88,6 +90,12 @@ pub struct Args {
     /// Address that Kafka clients get instead of the shared host that they have called
     #[arg(long, env = "HCUBE_ANNOUNCED_ADDRESS", value_name = "HOST:PORT")]
     pub announced_address: Option<server::SharedHost>,
+    /// Origins of web pages that may use the client port (CORS), such as `https://shop.example`. They need a token like any client
+    #[arg(long, env = "HCUBE_ALLOWED_ORIGINS", value_name = "ORIGIN", value_delimiter = ',')]
+    pub allowed_origin: Vec<String>,
+    /// Do not serve the web console
+    #[arg(long, env = "HCUBE_NO_CONSOLE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub no_console: bool,
     /// Partitions of a topic that a Kafka client creates without a number, as `num.partitions` of Kafka
     #[arg(long, env = "HCUBE_KAFKA_PARTITIONS", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::PARTITIONS_MAX)))]
     pub kafka_partitions: u16,
@@ -140,7 +148,13 @@ impl Args {
             namespace: self.home_namespace.clone(),
             issuers: trusted_issuers(self.audience.as_deref(), self.issuers.as_deref())?,
         };
+        // An empty environment variable sets nothing.
+        let origins = self.allowed_origin.iter().filter(|origin| !origin.trim().is_empty());
+        let origins: Result<Vec<WebOrigin>, String> = origins.map(|origin| origin.parse()).collect();
         let http = server::Config {
+            allowed_origins: origins.map_err(anyhow::Error::msg).context("invalid HCUBE_ALLOWED_ORIGINS")?,
+            has_console: !self.no_console,
+            shown_settings: self.shown(),
             hosts: self.host.clone(),
             shared_hosts: self.shared_host.clone(),
             announced_address: self.announced_address.clone().filter(|address| !address.host().is_empty()),
@@ -152,6 +166,43 @@ impl Args {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
             None => (config, http),
         })
+    }
+
+    /// The values by their environment variables. No setting contains a secret: secrets are in files.
+    fn shown(&self) -> BTreeMap<String, String> {
+        fn list(values: impl IntoIterator<Item = impl ToString>) -> String {
+            values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(",")
+        }
+        let path = |path: &PathBuf| path.display().to_string();
+        let settings = [
+            ("HCUBE_DATA_DIR", path(&self.data_dir)),
+            ("HCUBE_CLIENT_LISTEN", self.client_listen.to_string()),
+            ("HCUBE_PEER_LISTEN", self.peer_listen.to_string()),
+            ("HCUBE_ADMIN_LISTEN", self.admin_listen.to_string()),
+            ("HCUBE_PEER_ADDRESS", list(&self.peer_address)),
+            ("HCUBE_CLIENT_ADDRESS", list(&self.client_address)),
+            ("HCUBE_PEERS", list(&self.peers)),
+            ("HCUBE_SECRET_FILE", path(&self.secret_file)),
+            ("HCUBE_TOKEN_FILE", path(&self.token_file)),
+            ("HCUBE_TLS_DIR", list(self.tls_dir.iter().map(path))),
+            ("HCUBE_CERTIFICATE_DIR", list(self.certificate_dir.iter().map(path))),
+            ("HCUBE_AUDIENCE", list(&self.audience)),
+            ("HCUBE_HOME_NAMESPACE", self.home_namespace.clone()),
+            ("HCUBE_ISSUERS", list(&self.issuers)),
+            ("HCUBE_INSECURE", self.insecure.to_string()),
+            ("HCUBE_ZONE", self.zone.clone()),
+            ("HCUBE_FEATURE_LEVEL", self.feature_level.to_string()),
+            ("HCUBE_HOSTS", list(&self.host)),
+            ("HCUBE_SHARED_HOSTS", list(&self.shared_host)),
+            ("HCUBE_ANNOUNCED_ADDRESS", list(&self.announced_address)),
+            ("HCUBE_ALLOWED_ORIGINS", list(&self.allowed_origin)),
+            ("HCUBE_NO_CONSOLE", self.no_console.to_string()),
+            ("HCUBE_KAFKA_PARTITIONS", self.kafka_partitions.to_string()),
+            ("HCUBE_SEGMENT_BYTES", self.segment_bytes.to_string()),
+            ("HCUBE_SHUTDOWN_DELAY_MS", self.shutdown_delay_ms.to_string()),
+            ("HCUBE_LOG_JSON", self.log_json.to_string()),
+        ];
+        settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     /// Without TLS, clients are not authenticated. That is only safe if they are on this machine.
@@ -262,4 +313,24 @@ async fn sole_owner(mut node: Arc<Node>) -> Option<Node> {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn every_setting_is_shown() {
+        let command = Args::augment_args(Command::new("peer"));
+        let variables = command.get_arguments().filter_map(|arg| Some(arg.get_env()?.to_str()?.to_owned()));
+        let mut variables: Vec<String> = variables.collect();
+        variables.sort();
+        let line =
+            "peer --data-dir d --secret-file s --token-file t --shared-host [fd00::7]:9,a --no-console";
+        let shown = Args::from_arg_matches(&command.get_matches_from(line.split(' '))).unwrap().shown();
+        assert_eq!(shown.keys().cloned().collect::<Vec<_>>(), variables);
+        assert_eq!([&shown["HCUBE_SHARED_HOSTS"], &shown["HCUBE_NO_CONSOLE"]], ["[fd00::7]:9,a", "true"]);
+    }
 }

@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod blocking;
 pub(crate) mod broker;
 pub(crate) mod caller;
+pub(crate) mod clients;
 pub(crate) mod cluster_view;
 pub(crate) mod connection;
 pub(crate) mod ending;
@@ -32,10 +33,12 @@ pub(crate) mod topic_settings;
 pub(crate) mod topics;
 pub(crate) mod whole_view;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use hcube_api::messages::PublishLimits;
+use hcube_api::origin::WebOrigin;
 use hcube_core::meta::TypedSettings;
 use tokio::sync::watch;
 
@@ -44,6 +47,7 @@ use crate::auth::IssuerConfig;
 use append::RoundRobin;
 use audit::AuditLog;
 use caller::AccessControl;
+use clients::ClientRegistry;
 use feed::Feeds;
 use groups::availability::GroupRegistry;
 use memory::MemoryBudget;
@@ -75,6 +79,12 @@ pub struct Config {
     pub announced_address: Option<SharedHost>,
     /// Who may use this peer. Only with TLS, see [`crate::Config::tls_dir`]. Without TLS, any client may do anything.
     pub access: AccessConfig,
+    /// The origins of web pages that may use the client port.
+    pub allowed_origins: Vec<WebOrigin>,
+    /// Whether the client port serves the web console.
+    pub has_console: bool,
+    /// The settings of the process by their environment variables, as administrators see them.
+    pub shown_settings: BTreeMap<String, String>,
     /// Open connections.
     pub connections_max: usize,
     /// Requests in flight, including long polls.
@@ -105,6 +115,9 @@ impl Default for Config {
             shared_hosts: Vec::new(),
             announced_address: None,
             access: AccessConfig::default(),
+            allowed_origins: Vec::new(),
+            has_console: true,
+            shown_settings: BTreeMap::new(),
             connections_max: 10_000,
             requests_max: 8_000,
             connection_requests_max: 256,
@@ -175,6 +188,7 @@ pub(crate) struct Service {
     pub work_memory: MemoryBudget,
     /// Consumer groups that clients pull.
     pub groups: GroupRegistry,
+    pub clients: ClientRegistry,
 }
 
 impl Service {
@@ -192,6 +206,7 @@ impl Service {
             read_cache: ReadCache::default(),
             work_memory: MemoryBudget::for_requests(config.body_bytes_max),
             groups: GroupRegistry::default(),
+            clients: ClientRegistry::default(),
             node,
             config,
         }

@@ -36,6 +36,10 @@ mod kafka_settings;
 mod limits;
 #[path = "http/members.rs"]
 mod members;
+#[path = "http/origins.rs"]
+mod origins;
+#[path = "http/peer.rs"]
+mod peer;
 #[path = "http/ports.rs"]
 mod ports;
 #[path = "http/publish_streams.rs"]

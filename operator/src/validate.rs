@@ -1,6 +1,7 @@
 //! Validates a spec. This repeats the checks of the CRD, which may be older than the operator, and adds others that CEL
 //! rules cannot express.
 
+use hcube_api::origin::WebOrigin;
 use hcube_core::{feature, limits};
 use hcube_crd::hypercube::{NamespacesFrom, Resources, ServiceType, host, host_and_port};
 use hcube_crd::{Amount, HypercubeSpec};
@@ -54,6 +55,9 @@ pub fn errors(spec: &HypercubeSpec) -> Vec<String> {
              it, or upgrade the operator"
         ),
     );
+    for error in spec.access.allowed_origins.iter().filter_map(|origin| origin.parse::<WebOrigin>().err()) {
+        check(false, format!("access.allowedOrigins: {error}"));
+    }
     let is_selector = spec.allowed_namespaces.from == NamespacesFrom::Selector;
     check(
         is_selector == spec.allowed_namespaces.selector.is_some(),
@@ -133,6 +137,7 @@ mod tests {
             (json!({"allowedNamespaces": {"from": "Selector"}}), "allowedNamespaces.selector"),
             (json!({"hosts": ["good.example", "bad.example:80"]}), "hosts"),
             (json!({"service": {"nodePort": 30080}}), "service.nodePort"),
+            (json!({"access": {"allowedOrigins": ["*"]}}), "access.allowedOrigins"),
             (json!({"service": {"externalAddress": "a.example:70000"}}), "service.externalAddress"),
         ] {
             let errors = errors_of(spec.clone());

@@ -20,7 +20,9 @@ page is generated.
 |---|---|
 | [Kubernetes](../kubernetes.md) | the fields of the Hypercube, and `spec.podTemplate.env` for other variables |
 | [servers](../servers.md) | `/etc/hcube/hcube.env`, then restart the service |
-| `hcube local` | the options of [`hcube local up`](commands.md#hcube-local-up) |
+| `hcube local` | the options of [`hcube local up`](commands.md#hcube-local-up), and other variables in its environment |
+
+`hcube cluster settings` shows the settings of the running peers.
 
 | variable | option | default | meaning |
 |---|---|---|---|

@@ -8,6 +8,7 @@ use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::{Code, Problem};
+use crate::syntax::{at_position, json_fault};
 use crate::unicode;
 
 /// Parses a request body.
@@ -28,7 +29,11 @@ fn explain<T: DeserializeOwned>(error: &serde_json::Error, body: &[u8]) -> Optio
     if !error.is_data()
         && let Err(error) = serde_json::from_slice::<IgnoredAny>(body)
     {
-        return Some(problem(&error));
+        let (fault, line, column) = (json_fault(body, &error), error.line(), error.column());
+        return Some(Problem::new(
+            Code::InvalidJson,
+            at_position(&fault, &format!("line {line} column {column}")),
+        ));
     }
     if let Err(problem) = expect_object(body) {
         return Some(problem);

@@ -18,11 +18,14 @@ pub mod media;
 pub mod messages;
 pub mod oauth;
 pub mod openapi;
+pub mod origin;
 pub mod paths;
+pub mod peer;
 pub mod percent;
 pub mod publishers;
 mod query;
 pub mod stream;
+pub mod syntax;
 pub mod topics;
 mod unicode;
 

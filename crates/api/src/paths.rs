@@ -49,6 +49,10 @@ pub const CLUSTER: &str = "/v1/cluster";
 pub const PLAN: &str = "/v1/cluster/plan";
 /// Route from this peer to the leader of a partition.
 pub const ROUTE: &str = "/v1/cluster/route/{topic}";
+/// The connections of clients to the responding peer.
+pub const PEER_CONNECTIONS: &str = "/v1/peer/connections";
+/// The settings of the responding peer.
+pub const PEER_SETTINGS: &str = "/v1/peer/settings";
 /// Liveness probe. It does not depend on other peers.
 pub const HEALTH: &str = "/healthz";
 /// Readiness probe.

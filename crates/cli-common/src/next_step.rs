@@ -91,7 +91,7 @@ pub fn next_step(code: Code) -> &'static str {
         Code::SurvivorUnreachable => "start this peer, or add it to --lost if its disk is gone",
         Code::Stale => "repeat the command",
         Code::UnknownHost => "use the address that `hcube cluster status` shows for the peer",
-        Code::CrossOrigin => "send the request from a server instead of a web page",
+        Code::CrossOrigin => "add the origin of the web page to HCUBE_ALLOWED_ORIGINS of the peers",
         Code::ReplicaNotHere => "list the replicas with `hcube replica list TOPIC`",
         Code::Damaged | Code::Internal => {
             "see the log of the peer, with `hcube local logs` or `kubectl logs`"

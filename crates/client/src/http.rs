@@ -131,6 +131,7 @@ impl HttpSettings {
             .connect_timeout(self.connect_timeout)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .tcp_nodelay(true)
+            .user_agent(concat!("hcube-client/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none());
         for (host, address) in &self.addresses {

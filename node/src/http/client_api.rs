@@ -19,8 +19,8 @@ use super::error::ServeError;
 use super::record::RequestRecord;
 use super::response;
 use super::{
-    AppState, cluster, console, groups, kafka_groups, origin, publish, publish_stream, publishers, pull,
-    topics,
+    AppState, cluster, console, groups, kafka_groups, origin, peer, publish, publish_stream, publishers,
+    pull, topics,
 };
 use crate::Handle;
 use crate::service::Service;
@@ -51,6 +51,9 @@ pub(super) async fn serve(
     let is_head = request.method() == Method::HEAD;
     let operation = endpoint.as_ref().ok().map(|endpoint| endpoint.operation);
     let record = RequestRecord::new(operation, &request, connection.client.remote);
+    let state = &connection.client.state;
+    state.count_request(record.label);
+    state.software.set(request.headers().get(http::header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()));
     let mut caller = None;
     let response = match respond(app, connection, endpoint, request, &mut caller).await {
         Ok(response) if is_head => without_body(response),
@@ -86,11 +89,16 @@ async fn respond(
         Some(handle.meta().members.get(&handle.node())?.client_address.clone())
     };
     app.hosts.check(request.uri(), request.headers(), connection.local, advertised)?;
-    origin::check(request.method(), request.uri(), request.headers())?;
+    origin::check(request.method(), request.uri(), request.headers(), &service.config.allowed_origins)?;
     if endpoint.is_err()
         && let Some(response) = console::respond(&request)
     {
         connection.check_encrypted()?;
+        if !service.config.has_console {
+            let detail =
+                "the console is turned off at this peer; to turn it on, remove its setting HCUBE_NO_CONSOLE";
+            return Err(Problem::new(Code::NotFound, detail).with("reason", "no-console").into());
+        }
         // Without a limit, because these bodies are shared parts of the program.
         let guard = ResponseGuard::new(&connection.client.state, None, None, None);
         return Ok(response?.map(|body| body.with_guard(guard)));
@@ -241,6 +249,8 @@ async fn dispatch(
         }
         Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).await,
         Operation::FindRoute => cluster::route(broker, context.name(), context.parts.uri.query()).await,
+        Operation::ListConnections => Ok(peer::connections(&context)),
+        Operation::DescribeSettings => peer::settings(&context),
         Operation::CheckAccess => check_access(broker, context.parts.uri.query()),
         // `serve_public` serves the first four and `respond` the next two. The others belong to the administration port.
         Operation::Health

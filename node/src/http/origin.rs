@@ -1,19 +1,46 @@
-//! Refuses changes that a web page of another origin sends from its visitor's browser (cross-site request forgery).
+//! Web pages of other origins. Those that the peer allows get the headers of CORS. Changes by all others are refused
+//! (cross-site request forgery).
 //!
 //! Such a page cannot read responses, but without this check it could publish into a hypercube on the visitor's machine.
 
+use std::time::Duration;
+
+use hcube_api::origin::WebOrigin;
 use hcube_api::{Code, Problem};
-use http::{HeaderMap, Method, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, Any, CorsLayer};
+
+/// How long a browser may keep the response to a preflight request.
+const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 
 /// Set by browsers on requests to `https` and `localhost`. Scripts cannot change it.
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
+
+/// Lets pages of these origins send all requests and read all responses. They need a token like any client, and cookies are not
+/// allowed.
+pub(super) fn cors(allowed: &[WebOrigin]) -> CorsLayer {
+    let origins = allowed.iter().filter_map(|origin| HeaderValue::from_str(origin.as_str()).ok());
+    CorsLayer::new()
+        .allow_origin(AllowOrigin::list(origins))
+        .allow_methods(AllowMethods::mirror_request())
+        // The headers of messages have any names, and `*` would leave out `Authorization`.
+        .allow_headers(AllowHeaders::mirror_request())
+        .expose_headers(Any)
+        .max_age(PREFLIGHT_MAX_AGE)
+}
 
 /// Checks a request that may change state. Only browsers send the two headers, so other clients always pass.
 ///
 /// # Errors
 /// `cross-origin`.
-pub(super) fn check(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
-    if method.is_safe() {
+pub(super) fn check(
+    method: &Method,
+    uri: &Uri,
+    headers: &HeaderMap,
+    allowed: &[WebOrigin],
+) -> Result<(), Problem> {
+    let is_allowed = |origin: &HeaderValue| allowed.iter().any(|allowed| origin == allowed.as_str());
+    if method.is_safe() || headers.get(header::ORIGIN).is_some_and(is_allowed) {
         return Ok(());
     }
     let is_own = match (headers.get(SEC_FETCH_SITE), headers.get(header::ORIGIN)) {
@@ -30,7 +57,12 @@ pub(super) fn check(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(
     if is_own {
         Ok(())
     } else {
-        Err(Problem::new(Code::CrossOrigin, "a web page of another origin may not change anything"))
+        let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
+        let detail = format!(
+            "a web page of the origin {:?} may not change anything; to allow it, add it to HCUBE_ALLOWED_ORIGINS of the peers",
+            origin.get(..100).unwrap_or(origin)
+        );
+        Err(Problem::new(Code::CrossOrigin, detail))
     }
 }
 
@@ -40,7 +72,7 @@ mod tests {
 
     fn is_accepted(method: Method, headers: &[(&'static str, &str)]) -> bool {
         let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-        check(&method, &Uri::from_static("/v1/topics/a/messages"), &headers.collect()).is_ok()
+        check(&method, &Uri::from_static("/v1/topics/a/messages"), &headers.collect(), &[]).is_ok()
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::service::ending::EndedRequest;
 #[derive(Debug)]
 pub(super) struct RequestRecord {
     /// The value of the label `operation` in metrics.
-    label: &'static str,
+    pub label: &'static str,
     /// Whether the audit log contains the request if it succeeds.
     is_audited: bool,
     method: Method,

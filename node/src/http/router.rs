@@ -20,14 +20,16 @@ use super::body::Response;
 use super::context::{CloseConnection, ConnectionContext, MatchedEndpoint};
 use super::error::ServeError;
 use super::response;
-use super::{AppState, admin, client_api};
+use super::{AppState, admin, client_api, origin};
 
 /// The client port.
 pub(crate) fn client(app: Arc<AppState>) -> Router {
-    router(Port::Client, move |connection, endpoint, request| {
+    let allowed = app.service.config.allowed_origins.clone();
+    let router = router(Port::Client, move |connection, endpoint, request| {
         let app = Arc::clone(&app);
         async move { client_api::serve(&app, &connection, endpoint, request).await }
-    })
+    });
+    if allowed.is_empty() { router } else { router.layer(origin::cors(&allowed)) }
 }
 
 /// The administration port.

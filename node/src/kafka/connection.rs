@@ -12,7 +12,7 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
 use hcube_core::feature;
-use kacrab_protocol::generated::ApiKey;
+use kacrab_protocol::generated::{ApiKey, ApiVersionsRequestData};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -33,6 +33,8 @@ use crate::service::rates::Throttle;
 
 /// Requests that are served at the same time. The connection is not read while there are more.
 const IN_FLIGHT_MAX: usize = 64;
+/// The name of a client's library arrives before its login, so it is only decoded from a request up to this size.
+const SOFTWARE_BYTES_MAX: usize = 1024;
 
 /// The connection of a Kafka client.
 #[derive(Debug)]
@@ -171,6 +173,7 @@ impl KafkaConnection {
         if let bytes @ 1.. = decoded_size::estimate(request.key, request.version, &request.body) {
             memory.grow_by(bytes).map_err(|problem| self.refuse(&mut request, problem))?;
         }
+        self.note(&request);
         let answer = match request.key {
             ApiKey::ApiVersions => Some(request.response(|out, version| versions().write(out, version))),
             ApiKey::SaslHandshake => Some(login.choose_mechanism(&mut request)),
@@ -236,6 +239,22 @@ impl KafkaConnection {
             resources.memory = resources.memory.waiting_for_client();
             Ok(Reply { bytes: served?, is_last, _resources: Some((resources, memory)) })
         }))
+    }
+
+    /// Records a request and the names of its client for the list of connections.
+    fn note(&self, request: &KafkaRequest) {
+        let state = &self.client.state;
+        state.count_request(request.label());
+        state.client_id.set(request.client_id.as_bytes());
+        if request.key == ApiKey::ApiVersions
+            && request.body.len() <= SOFTWARE_BYTES_MAX
+            && let Ok(body) = ApiVersionsRequestData::read(&mut request.body.clone(), request.version)
+        {
+            let (name, version) = (body.client_software_name.as_str(), body.client_software_version.as_str());
+            if !name.is_empty() {
+                state.software.set(format!("{name}/{version}").as_bytes());
+            }
+        }
     }
 
     /// Ends a request that is not admitted. Kafka has no response for that, so the connection is closed.

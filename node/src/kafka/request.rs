@@ -198,7 +198,7 @@ impl KafkaRequest {
     }
 
     /// The value of the label `operation` in metrics.
-    fn label(&self) -> &'static str {
+    pub fn label(&self) -> &'static str {
         match self.key {
             ApiKey::Produce => "kafka-produce",
             ApiKey::Fetch => "kafka-fetch",

@@ -138,6 +138,8 @@ pub(crate) fn operation_label(operation: Operation) -> &'static str {
         Operation::DescribeCluster => "describe-cluster",
         Operation::FindRoute => "find-route",
         Operation::PlanCluster => "plan-cluster",
+        Operation::ListConnections => "list-connections",
+        Operation::DescribeSettings => "describe-settings",
         Operation::Health => "health",
         Operation::Ready => "ready",
         Operation::Metrics => "metrics",

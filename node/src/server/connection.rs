@@ -11,7 +11,7 @@ use super::opening::{Protocol, open};
 use crate::Node;
 use crate::http::{AppState, HttpConnection};
 use crate::kafka::KafkaConnection;
-use crate::service::admission::ClientConnection;
+use crate::service::admission::{ClientConnection, Senders};
 use crate::service::connection::SharedAddress;
 use crate::service::phase::{Phase, closed};
 use crate::service::shared_hosts::Arrival;
@@ -29,12 +29,14 @@ pub(super) async fn serve_connection(
     mut phases: watch::Receiver<Phase>,
 ) -> Result<(), SlowClient> {
     let state = Arc::clone(&client.state);
+    let remote = socket.peer_addr().ok().filter(|_| client.senders == Senders::Clients);
     let opened = tokio::select! {
         opened = open(socket, app.tls.as_ref().map(|tls| &tls.acceptor)) => opened,
         () = closed(&mut phases) => return Ok(()),
         () = state.aborted() => return Err(SlowClient),
     };
     let Some((protocol, stream)) = opened else { return Ok(()) };
+    let _listed = remote.map(|remote| app.service.clients.add(remote, protocol.name(), &state));
     let lacks_tls = app.tls.is_some() && !matches!(stream.socket, ClientSocket::Tls(_));
     let served = async {
         match protocol {

@@ -28,6 +28,17 @@ pub(super) enum Protocol {
     Kafka,
 }
 
+impl Protocol {
+    /// The name in the list of connections.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Http(Version::Http1) => "http/1.1",
+            Self::Http(Version::Http2) => "http/2",
+            Self::Kafka => "kafka",
+        }
+    }
+}
+
 /// Completes the TLS handshake if there is one, and detects the protocol. `None` if the client is too slow, or if its
 /// handshake fails.
 pub(super) async fn open(socket: TcpStream, tls: Option<&TlsAcceptor>) -> Option<(Protocol, ReplayStream)> {

@@ -84,7 +84,7 @@ impl Service {
             Senders::Administrators => self.administrator(token)?,
         };
         let caller = Arc::new(caller);
-        state.trust();
+        state.identify(&caller);
         let port = limits.request(caller.tenant())?;
         let mut memory = limits.response_memory.reserve(state);
         memory.grow(RESPONSE_BYTES_MIN)?;

@@ -157,6 +157,23 @@ impl Caller {
         matches!(self.sender, Sender::Administrator)
     }
 
+    /// Whether the sender may see everything about a peer: with the administration token, from the hypercube's own namespace, or
+    /// because the peer does not authenticate its clients.
+    pub fn may_inspect(&self) -> bool {
+        match &self.sender {
+            Sender::Anyone | Sender::Administrator => true,
+            Sender::Client(client) => self.is_home(client),
+        }
+    }
+
+    /// Whether the sender may see a connection of `other`, which is `None` before its first valid token.
+    pub fn may_see(&self, other: Option<&Self>) -> bool {
+        // Clients with the same prefix share their registrations and groups as well.
+        self.may_inspect()
+            || self.producer_prefix.is_some()
+                && other.is_some_and(|other| other.producer_prefix == self.producer_prefix)
+    }
+
     /// The clients that share limits with this one. `None` without limits.
     pub fn tenant(&self) -> Option<&Arc<str>> {
         self.tenant.as_ref()

@@ -2,13 +2,17 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::caller::Caller;
+
+/// Clients choose their names, so only this many characters are kept.
+const NAME_CHARS_MAX: usize = 200;
 /// A connection is closed when its client has read nothing of its responses for this long.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -19,6 +23,32 @@ pub(crate) struct SharedAddress {
     pub port: u16,
 }
 
+/// A name that a client gives itself. The first one counts.
+#[derive(Debug, Default)]
+pub(crate) struct ClientName(OnceLock<String>);
+
+impl ClientName {
+    pub fn set(&self, name: &[u8]) {
+        if !name.is_empty() {
+            self.0.get_or_init(|| String::from_utf8_lossy(name).chars().take(NAME_CHARS_MAX).collect());
+        }
+    }
+
+    pub fn get(&self) -> Option<String> {
+        self.0.get().cloned()
+    }
+}
+
+/// What a connection was used for.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ConnectionUsage {
+    /// The sender of the last request with a valid token.
+    pub caller: Option<Arc<Caller>>,
+    pub requests: u64,
+    /// The value of the label `operation` in metrics.
+    pub last_operation: Option<&'static str>,
+}
+
 /// Shared by the connection's task and its requests.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
@@ -26,6 +56,10 @@ pub(crate) struct ConnectionState {
     pub request_bytes: AtomicUsize,
     /// Memory in use by the bodies of responses, in bytes.
     pub response_bytes: AtomicUsize,
+    /// The `client.id` of a Kafka client.
+    pub client_id: ClientName,
+    /// The program or library of the client.
+    pub software: ClientName,
     activity: Mutex<Activity>,
     eviction: Notify,
     /// Whether each response asks the client to move to another connection.
@@ -47,6 +81,7 @@ struct Activity {
     /// Whether a request had a sender with rights. Until then, the connection can be evicted with requests in flight, so that
     /// strangers cannot keep out clients.
     is_trusted: bool,
+    usage: ConnectionUsage,
 }
 
 impl Default for ConnectionState {
@@ -57,10 +92,13 @@ impl Default for ConnectionState {
             last_progress: Instant::now(),
             is_evicted: false,
             is_trusted: false,
+            usage: ConnectionUsage::default(),
         };
         Self {
             request_bytes: AtomicUsize::new(0),
             response_bytes: AtomicUsize::new(0),
+            client_id: ClientName::default(),
+            software: ClientName::default(),
             activity: Mutex::new(activity),
             eviction: Notify::new(),
             is_leaving: AtomicBool::new(false),
@@ -105,6 +143,29 @@ impl ConnectionState {
     /// Protects the connection from eviction while it has requests in flight.
     pub fn trust(&self) {
         self.activity().is_trusted = true;
+    }
+
+    /// Records the sender of a request, and trusts the connection.
+    pub fn identify(&self, caller: &Arc<Caller>) {
+        self.trust();
+        self.activity().usage.caller = Some(Arc::clone(caller));
+    }
+
+    /// Counts a request that has arrived, whether it is admitted or not.
+    pub fn count_request(&self, operation: &'static str) {
+        let usage = &mut self.activity().usage;
+        usage.requests += 1;
+        usage.last_operation = Some(operation);
+    }
+
+    pub fn usage(&self) -> ConnectionUsage {
+        self.activity().usage.clone()
+    }
+
+    /// Like [`Self::idle`], but zero whenever a request is in flight.
+    pub fn unused(&self) -> Duration {
+        let activity = self.activity();
+        if activity.requests == 0 { activity.last_progress.elapsed() } else { Duration::ZERO }
     }
 
     /// How long the connection has had no request. `None` if it has one in flight or was evicted.

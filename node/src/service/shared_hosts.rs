@@ -40,6 +40,16 @@ impl std::str::FromStr for SharedHost {
     }
 }
 
+impl std::fmt::Display for SharedHost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (self.address(), self.port) {
+            (_, None) => f.write_str(&self.host),
+            (Some(address), Some(port)) => SocketAddr::new(address, port).fmt(f),
+            (None, Some(port)) => write!(f, "{}:{port}", self.host),
+        }
+    }
+}
+
 impl SharedHost {
     /// The host name or IP address.
     #[must_use]

@@ -26,6 +26,8 @@ pub enum Required {
     Subscribe,
     Create,
     Delete,
+    /// The administration token, or the hypercube's own namespace.
+    Inspection,
     Administration,
 }
 
@@ -43,7 +45,9 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::ListKafkaGroups
         | Op::ListKafkaCommits
         | Op::ExchangeToken
+        | Op::ListConnections
         | Op::CheckAccess => Required::Identity,
+        Op::DescribeSettings => Required::Inspection,
         Op::DescribeTopic | Op::FindRoute => Required::AnyRight,
         Op::Publish => Required::Publish,
         Op::Pull
@@ -93,13 +97,15 @@ pub struct TestClient {
 }
 
 /// All rights on the topic.
-const ALL: &[Required] = EVERYTHING.split_last().unwrap().1;
+const ALL: &[Required] = HOME.split_last().unwrap().1;
+const HOME: &[Required] = EVERYTHING.split_last().unwrap().1;
 const EVERYTHING: &[Required] = &[
     Required::AnyRight,
     Required::Publish,
     Required::Subscribe,
     Required::Create,
     Required::Delete,
+    Required::Inspection,
     Required::Administration,
 ];
 
@@ -122,7 +128,7 @@ pub fn clients(server: &FakeApiServer) -> Vec<TestClient> {
         client("granted", token("audit/reader"), None, &[Required::AnyRight, Required::Subscribe]),
         client("static token", Some(static_token()), None, &[Required::AnyRight, Required::Publish]),
         client("owner", token("shop/checkout"), None, ALL),
-        client("home", token("hcube/worker"), None, ALL),
+        client("home", token("hcube/worker"), None, HOME),
         client("administrator", Some(TOKEN.into()), None, EVERYTHING),
     ]
 }

@@ -237,6 +237,14 @@ fn environment(input: BuildInput<'_>) -> Vec<EnvVar> {
     if !input.spec.access.issuers.is_empty() {
         variables.push(variable("HCUBE_ISSUERS", json!(input.spec.access.issuers).to_string()));
     }
+    if !input.spec.access.allowed_origins.is_empty() {
+        // Sorted, so that a new order does not restart the peers.
+        let origins: BTreeSet<&str> = input.spec.access.allowed_origins.iter().map(String::as_str).collect();
+        variables.push(variable("HCUBE_ALLOWED_ORIGINS", Vec::from_iter(origins).join(",")));
+    }
+    if input.spec.access.console == Some(false) {
+        variables.push(variable("HCUBE_NO_CONSOLE", "true".into()));
+    }
     if let Some(bytes) = input.spec.limits.segment_bytes {
         variables.push(variable("HCUBE_SEGMENT_BYTES", bytes.to_string()));
     }

@@ -100,7 +100,8 @@ fn spec_with_all_fields_matches_golden_file() {
             "externalAddress": "kafka.example:9092"},
         "hosts": ["Hcube.example", "192.0.2.7", "2001:DB8::7"],
         "networkPolicy": {"enabled": true, "clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]},
-        "access": {"issuers": [{"url": "https://ci.example"}, {"url": "https://dex.example/a", "audience": "hcube"}]},
+        "access": {"issuers": [{"url": "https://ci.example"}, {"url": "https://dex.example/a", "audience": "hcube"}],
+            "allowedOrigins": ["https://shop.example", "http://localhost:3000"], "console": false},
         "tls": {"secretName": "hcube-example"},
         "deletionPolicy": "Delete",
     }));

@@ -190,7 +190,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    hcube.dev/digest: 432c38c1a73dbbc6
+    hcube.dev/digest: 429360d15f89f598
   labels:
     app.kubernetes.io/component: peer
     app.kubernetes.io/instance: demo
@@ -279,6 +279,10 @@ spec:
               value: /certificate
             - name: HCUBE_ISSUERS
               value: "[{\"url\":\"https://ci.example\"},{\"audience\":\"hcube\",\"url\":\"https://dex.example/a\"}]"
+            - name: HCUBE_ALLOWED_ORIGINS
+              value: http://localhost:3000,https://shop.example
+            - name: HCUBE_NO_CONSOLE
+              value: "true"
             - name: HCUBE_SEGMENT_BYTES
               value: "16777216"
             - name: HCUBE_FEATURE_LEVEL

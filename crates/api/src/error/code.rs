@@ -182,7 +182,7 @@ codes! {
     UnknownHost = "unknown-host", MISDIRECTED_REQUEST, Never, "Unknown host",
         "The header Host is not an address of this peer.";
     CrossOrigin = "cross-origin", FORBIDDEN, Never, "Cross-origin request",
-        "A browser sent the request for a web page of another origin. Such pages may not change anything.";
+        "A browser sent the request for a web page of another origin. Such a page may only change something if the peer lists its origin in `HCUBE_ALLOWED_ORIGINS`.";
     ReplicaNotHere = "replica-not-here", NOT_FOUND, Never, "Replica not found",
         "The vertex in `replica` does not exist or has no replica of this partition.";
     Damaged = "damaged", SERVICE_UNAVAILABLE, Later, "Replica damaged",

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::field::{Headers, from_base64};
 use super::limits::{PublishLimits, check_record};
 use crate::error::{Code, Problem};
+use crate::syntax::{CR_LINE_ENDS, at_position, compression, json_fault};
 
 /// The member of a problem that contains the [`LineFault`].
 const MEMBER: &str = "reason";
@@ -104,6 +105,11 @@ pub(super) fn any_json<'de, D: Deserializer<'de>>(
 
 /// Returns the partition that the publisher set, and the message.
 pub(super) fn parse_line(line: &[u8], limits: PublishLimits) -> Result<(Option<u16>, Record), Problem> {
+    if let Some((name, _)) = compression(line) {
+        return Err(
+            LineFault::NotJson.problem(format!("the input is compressed with {name}; unpack it first"))
+        );
+    }
     let line = std::str::from_utf8(line).map_err(|error| not_utf8(line, error.valid_up_to()))?;
     if !line.trim_ascii_start().starts_with('{') {
         return Err(not_an_object(line));
@@ -218,7 +224,8 @@ fn not_an_object(line: &str) -> Problem {
     let what = match (line.trim_ascii_start().bytes().next(), serde_json::from_str::<IgnoredAny>(line)) {
         (Some(b'['), _) => "an array",
         (_, Err(error)) => {
-            return LineFault::NotJson.problem(format!("the line is not JSON: {}", without_position(&error)));
+            let fault = json_fault(line.as_bytes(), &error);
+            return LineFault::NotJson.problem(format!("the line is not JSON: {fault}"));
         }
         (Some(b'"'), _) => "a string",
         (Some(b'n'), _) => "null",
@@ -236,13 +243,19 @@ fn explain(line: &str, error: &serde_json::Error) -> Problem {
             return LineFault::Incomplete.problem("the object does not end in this line");
         }
         let column = column(line, syntax.column().saturating_sub(1));
-        let detail = format!("{} at column {column}", without_position(&syntax));
+        let detail = at_position(&json_fault(line.as_bytes(), &syntax), &format!("column {column}"));
         return Problem::new(Code::InvalidJson, detail);
     }
     let rest = line[values.byte_offset()..].trim_ascii_start();
     if !rest.is_empty() {
         let column = column(line, line.len() - rest.len());
-        return if rest.starts_with('{') {
+        return if line[values.byte_offset()..line.len() - rest.len()].contains('\r') {
+            LineFault::SeveralMessages.problem(CR_LINE_ENDS)
+        } else if rest.starts_with(',') {
+            let detail =
+                format!("a comma follows the object at column {column}; only line ends separate messages");
+            Problem::new(Code::InvalidJson, detail)
+        } else if rest.starts_with('{') {
             let detail = format!("the line has several messages: the second one begins at column {column}");
             LineFault::SeveralMessages.problem(detail)
         } else {
@@ -325,6 +338,21 @@ mod tests {
         assert_eq!(LineFault::of(&latin1), Some(LineFault::NotUtf8));
         assert!(latin1.detail.ends_with("0xF6 at column 12"), "{latin1}");
         assert_eq!(LineFault::of(&parse("{\"value\":1} x").unwrap_err()), None);
+    }
+
+    #[test]
+    fn the_cause_of_invalid_json_is_named() {
+        for (line, cause) in [
+            (&b"{\"value\":1}\r{\"value\":2}\r"[..], "CR"),
+            (b"{\"amount\": NaN}", "NaN"),
+            (b"{\"value\":1,}", "comma"),
+            (b"{\"value\":1},", "comma"),
+            (b"// export", "comment"),
+            (b"\x1f\x8b\x08\0", "gzip"),
+        ] {
+            let problem = parse_line(line, PublishLimits::default()).unwrap_err();
+            assert!(problem.code == Code::InvalidJson && problem.detail.contains(cause), "{problem}");
+        }
     }
 
     #[test]

@@ -240,6 +240,10 @@ impl PublishRequest {
 /// Adds what the sender of an HTTP request can do about an invalid line.
 fn with_hint(mut problem: Problem) -> Problem {
     let hint = match LineFault::of(&problem) {
+        // The detail has its own advice.
+        Some(LineFault::NotJson | LineFault::SeveralMessages) if problem.detail.contains("; ") => {
+            return problem;
+        }
         Some(LineFault::NotUtf8) => "send UTF-8",
         Some(LineFault::SeveralMessages) => {
             "each message needs a line of its own; curl only keeps line ends with --data-binary"

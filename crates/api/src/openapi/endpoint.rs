@@ -123,6 +123,10 @@ pub enum Operation {
     Block,
     /// `POST /v1/access/unblock`
     Unblock,
+    /// `GET /v1/peer/connections`
+    ListConnections,
+    /// `GET /v1/peer/settings`
+    DescribeSettings,
 }
 
 /// Location of a parameter.

@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
 use crate::json::NameSchema;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
+use crate::peer::{PeerConnections, PeerSettings};
 use crate::publishers::{Publisher, RegisterPublisher};
 use crate::topics::{NewTopic, PurgeTopic, TopicDetails, TopicList, TopicPatch};
 use crate::{media, paths};
@@ -30,6 +31,7 @@ pub fn endpoints() -> Vec<Endpoint> {
         ("groups", groups::rows()),
         ("kafka groups", kafka_groups::rows()),
         ("cluster", cluster()),
+        ("peer", peer()),
         ("access", access()),
         ("monitoring", monitoring()),
         ("administration", administration::rows()),
@@ -290,6 +292,38 @@ fn cluster() -> Vec<Endpoint> {
                 Method::GET,
                 paths::PLAN,
                 "Preview replica moves for another number of peers or replicas",
+            )
+        },
+    ]
+}
+
+fn peer() -> Vec<Endpoint> {
+    let own = |doc, schema| vec![SuccessResponse { headers: Vec::new(), ..json_response(200, doc, schema) }];
+    vec![
+        Endpoint {
+            description: "Administrators and the hypercube's own namespace see all connections. Other clients see those of their \
+                          namespace, or with their token.",
+            responses: own(
+                "The connections of HTTP and Kafka clients to this peer.",
+                of::<PeerConnections>(),
+            ),
+            problems: vec![Code::NotReady],
+            ..row(
+                Operation::ListConnections,
+                Method::GET,
+                paths::PEER_CONNECTIONS,
+                "List the clients of a peer",
+            )
+        },
+        Endpoint {
+            description: "Only for administrators and the hypercube's own namespace.",
+            responses: own("The settings and limits of this peer, without secrets.", of::<PeerSettings>()),
+            problems: vec![Code::NotReady],
+            ..row(
+                Operation::DescribeSettings,
+                Method::GET,
+                paths::PEER_SETTINGS,
+                "Show the settings of a peer",
             )
         },
     ]

@@ -16,6 +16,17 @@ pub struct AccessSettings {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["url"]))]
     pub issuers: Vec<TokenIssuer>,
+    /// Origins of web pages that may use the HTTP API (CORS), such as `https://shop.example`. They need a token like any
+    /// client. There are none by default. A change restarts the peers one at a time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 64),
+        inner(length(max = 300), regex(pattern = r"^[A-Za-z][A-Za-z0-9+.-]*://[^/*,@?# ]+/?$"))
+    )]
+    pub allowed_origins: Vec<String>,
+    /// Whether the peers serve the web console. The default is true. A change restarts the peers one at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub console: Option<bool>,
     /// How much of the hypercube each namespace may use. The namespace of the Hypercube has no limits unless it is
     /// listed. A change applies at once, without a restart.
     #[serde(default)]
