@@ -255,7 +255,8 @@ impl Drop for LocalCluster {
 }
 
 /// Finds a base port with which all ports of this many peers are free.
-fn free_base_port(peers: u16) -> u16 {
+#[must_use]
+pub fn free_base_port(peers: u16) -> u16 {
     static TURN: AtomicU16 = AtomicU16::new(0);
     let stride = 3 * STRIDE;
     let places = (PORTS.end - PORTS.start) / stride;

@@ -31,6 +31,8 @@ pub fn command<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
     for (name, _) in std::env::vars_os().filter(|(name, _)| ours(name)) {
         command.env_remove(name);
     }
+    // Without the endpoint that `hcube config` has saved.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     command
 }
 

@@ -69,8 +69,8 @@ pub struct ConfigDirArgs {
 /// Settings of a new server.
 #[derive(Debug, Clone, Args)]
 pub struct PeerArgs {
-    /// Host name or IP address that the other servers use for this one [default: the host name, or the main IP address if
-    /// others cannot resolve the host name]
+    /// Host name or IP address that the other servers use for this one; 127.0.0.1 if all are on this machine [default: the host
+    /// name, or the main IP address if others cannot resolve the host name]
     #[arg(long, visible_alias = "name", value_name = "HOST")]
     pub address: Option<String>,
     /// Port for clients; PORT + 100 is for the other servers, and PORT + 200 for administration [default: 8000, or as before]

@@ -65,8 +65,8 @@ impl ServerAddress {
         let stream = connect(&self.host, self.admin_port()).with_context(|| {
             if found.iter().any(|ip| ip.is_loopback() || own.contains(ip)) {
                 return format!(
-                    "{} is this server, which has no running peer; use the address of another server",
-                    self.host
+                    "{} is this server, which has no running peer with port {}; use the address of another server",
+                    self.host, self.port
                 );
             }
             format!(
@@ -99,6 +99,24 @@ pub fn resolve(host: &str) -> anyhow::Result<Vec<IpAddr>> {
         )
     })?;
     Ok(found.map(|address| address.ip().to_canonical()).collect())
+}
+
+/// Whether a host is `localhost` or a loopback address, which other machines cannot use.
+pub fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
+/// Whether a host is this machine.
+pub fn is_this_machine(host: &str) -> bool {
+    let own = own_addresses().unwrap_or_default();
+    resolve(host).is_ok_and(|found| found.iter().any(|ip| ip.is_loopback() || own.contains(ip)))
+}
+
+/// How commands name a server, from its address for clients. Servers on one machine differ by their ports.
+pub fn server_name(client_address: &str) -> String {
+    ServerAddress::parse(client_address)
+        .map_or_else(|_| client_address.to_owned(), |address| address.to_string())
 }
 
 /// Connects to a port of a server, at any of its addresses.

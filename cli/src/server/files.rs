@@ -10,6 +10,11 @@ use anyhow::{Context as _, bail};
 /// The user of the service.
 const USER: &str = "hcube";
 
+/// The only directory that the service reads.
+pub const DEFAULT_DIR: &str = "/etc/hcube";
+/// A file in each data directory.
+pub const IDENTITY: &str = "identity";
+
 pub const SETTINGS: &str = "hcube.env";
 pub const SECRET: &str = "secret";
 pub const TOKEN: &str = "token";
@@ -35,7 +40,13 @@ impl ConfigDir {
         let is_root = rustix::process::geteuid().is_root();
         let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
         let owner = if is_root { find_user(&users, USER) } else { None };
-        Self { dir: dir.to_owned(), owner }
+        // The settings contain it, and the peer may be started from anywhere.
+        Self { dir: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()), owner }
+    }
+
+    pub fn is_default(&self) -> bool {
+        let resolved = |dir: &Path| fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
+        resolved(&self.dir) == resolved(Path::new(DEFAULT_DIR))
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -202,13 +213,13 @@ pub fn clear_data(dir: &Path) -> anyhow::Result<()> {
     }
     let context = || format!("cannot delete the data in {}", dir.display());
     anyhow::ensure!(
-        dir.join("identity").exists() || fs::read_dir(dir).with_context(context)?.next().is_none(),
+        dir.join(IDENTITY).exists() || fs::read_dir(dir).with_context(context)?.next().is_none(),
         "{} has no file `identity`, so it is not the data directory of a peer",
         dir.display()
     );
     // The identity goes last, so that an interrupted deletion can continue.
     let mut entries = fs::read_dir(dir).with_context(context)?.collect::<io::Result<Vec<_>>>()?;
-    entries.sort_by_key(|entry| entry.file_name() == "identity");
+    entries.sort_by_key(|entry| entry.file_name() == IDENTITY);
     for entry in entries {
         let is_dir = entry.file_type().with_context(context)?.is_dir();
         let removed = if is_dir { fs::remove_dir_all(entry.path()) } else { fs::remove_file(entry.path()) };

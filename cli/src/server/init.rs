@@ -53,7 +53,7 @@ pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
     let servers = peer.admins(vec![peer.admin_url()?])?.call(async |admin| admin.members().await).await?;
     output.info(redundancy::describe(servers.members.len(), REPLICATION_DEFAULT));
     invite::print(&peer, args.invitation, output).await?;
-    process.supervise(output).await
+    process.supervise(&peer.files, output).await
 }
 
 /// Creates the hypercube. A slow disk may delay the response beyond the timeout of a request.

@@ -8,7 +8,7 @@ use hcube_api::admin::INVITATION_PREFIX;
 use hcube_cli_common::output::Output;
 use serde::Serialize;
 
-use super::address::ServerAddress;
+use super::address::{ServerAddress, host_of, is_loopback};
 use super::files::CA;
 use super::invitation::JoinInvitation;
 use super::peer::OwnPeer;
@@ -62,8 +62,13 @@ pub async fn print(peer: &OwnPeer, args: InvitationArgs, output: &Output) -> any
             command: &command,
         });
     }
+    let how = if is_loopback(host_of(&member.client_address)) {
+        "on this machine, run this command with --foreground, and with a --config-dir, --data-dir and --base-port of its own"
+    } else {
+        "on another machine, install hcube there and run this command in a shell of root"
+    };
     output.info(format_args!(
-        "to add a server, install hcube there and run this command in a shell of root. It contains a secret, and works for {}:\n",
+        "to add a server {how}. It contains a secret, and works for {}:\n",
         duration_text(args.expires.as_secs())
     ));
     output.line(command.as_bytes())

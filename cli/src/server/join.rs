@@ -13,7 +13,8 @@ use hcube_cli_common::progress::Progress;
 use hcube_core::ids::{NodeId, Vertex};
 
 use super::address::{
-    ServerAddress, connect, host_of, host_port, own_addresses, resolvable_host_name, resolve,
+    ServerAddress, connect, host_of, host_port, is_loopback, is_this_machine, own_addresses,
+    resolvable_host_name, resolve,
 };
 use super::files::{CA, CA_KEY, CLUSTER_ID, ConfigDir, SECRET, TOKEN};
 use super::invitation::JoinInvitation;
@@ -36,8 +37,10 @@ pub async fn run(args: &JoinArgs, output: &Output) -> anyhow::Result<()> {
     let files = ConfigDir::new(&args.peer.dir.config_dir);
     if files.has(CLUSTER_ID) {
         bail!(
-            "this server has created a hypercube of its own, see `hcube server status`. If it has no data that you need, stop \
-             the service (`systemctl disable --now hcube`), delete {} and the data directory, and repeat the command",
+            "this server has created a hypercube of its own, see `hcube server status`. If it has no data that you need, \
+             {}, delete {} and the data directory, and repeat the command. For \
+             a second server on this machine, use another --config-dir, --data-dir and --base-port",
+            process::stop_advice(&files, "disable --now"),
             files.dir().display()
         );
     }
@@ -65,7 +68,7 @@ pub async fn run(args: &JoinArgs, output: &Output) -> anyhow::Result<()> {
         }
     }
     finish(&peer, &member, output).await?;
-    process.supervise(output).await
+    process.supervise(&peer.files, output).await
 }
 
 /// Writes the files of a new server. Returns whether its settings have changed.
@@ -85,11 +88,16 @@ pub async fn prepare(
     addresses.insert(0, local);
     let known = args.address.clone().or_else(|| settings.host().map(str::to_owned));
     let mut host = known.clone().or_else(resolvable_host_name).unwrap_or_else(|| local.to_string());
+    let is_one_machine = is_this_machine(&member.host);
+    anyhow::ensure!(is_one_machine || !is_loopback(&host), "{}", loopback_refused(&host, &member.host));
     if let Some(invitation) = invitation {
         let address = host_port(&host, settings.peer_listen()?.port());
         let secrets = invitation.redeem(member, &address).await?;
         check_clock(&secrets, member)?;
-        if !is_resolved(&secrets, &addresses, known.is_some()) {
+        // On the same machine, a loopback address leads to this server too.
+        let is_found =
+            is_one_machine && is_this_machine(&host) || is_resolved(&secrets, &addresses, known.is_some());
+        if !is_found {
             if known.is_some() {
                 bail!(
                     "{member} cannot resolve {host}, the name of this server; add it to DNS or to /etc/hosts on all servers, \
@@ -121,12 +129,28 @@ pub async fn prepare(
     let members = peer.admins(vec![member.admin_url()])?.call(async |admin| admin.members().await).await?;
     let (own_address, _) = peer.settings.addresses()?;
     let others = || members.members.iter().filter(|member| member.peer_address != own_address);
+    for other in others().map(|other| host_of(&other.peer_address)) {
+        anyhow::ensure!(!is_loopback(&host) || is_this_machine(other), "{}", loopback_refused(&host, other));
+        anyhow::ensure!(
+            is_one_machine || !is_loopback(other),
+            "a server of this hypercube has the address {other}, so it only works on the machine {}; for several machines, \
+             create a hypercube without `--address {other}`",
+            member.host
+        );
+    }
     for other in others().filter(|other| other.state == MemberState::Up) {
         check_route(&other.peer_address, member)?;
     }
     peer.settings.set_peers(others().map(|member| member.peer_address.as_str()));
     let is_changed = peer.settings.save(&peer.files)?;
     Ok((peer, is_changed))
+}
+
+fn loopback_refused(host: &str, other: &str) -> String {
+    format!(
+        "{host} only works on this machine, but the server {other} is on another one; select an address that it can reach with \
+         --address"
+    )
 }
 
 /// Whether another server finds this one by its name. It may have an address that this machine does not know, for example
@@ -169,10 +193,11 @@ pub fn is_member(members: &Members, identity: &PeerIdentity, peer: &OwnPeer) -> 
     let data_dir = peer.settings.data_dir();
     match identity.cluster_id {
         Some(other) if other != members.cluster_id => bail!(
-            "the data in {} belongs to hypercube {other}, not to {}; use another --data-dir, or if you do not need the data, stop \
-             the service (`systemctl stop hcube`), delete it, and repeat the command",
+            "the data in {} belongs to hypercube {other}, not to {}; use another --data-dir, or if you do not need the data, \
+             {}, delete it, and repeat the command",
             data_dir.display(),
-            members.cluster_id
+            members.cluster_id,
+            process::stop_advice(&peer.files, "stop")
         ),
         _ => Ok(members.members.iter().any(|member| member.incarnation == identity.incarnation)),
     }
@@ -212,9 +237,10 @@ pub async fn add(
         Some(Code::DrainInProgress) => anyhow::Error::new(error)
             .context("another server is leaving; repeat the command when it has left"),
         Some(Code::IncarnationUsed) => anyhow::anyhow!(
-            "the data in {} belongs to a server that has left the hypercube or was replaced; stop the service (`systemctl \
-             stop hcube`), delete the data, and repeat the command",
-            peer.settings.data_dir().display()
+            "the data in {} belongs to a server that has left the hypercube or was replaced; {}, delete the data, and \
+             repeat the command",
+            peer.settings.data_dir().display(),
+            process::stop_advice(&peer.files, "stop")
         ),
         _ => anyhow::Error::new(error).context("the hypercube does not accept this server"),
     })

@@ -13,7 +13,7 @@ use hcube_cli_common::progress::Progress;
 use hcube_core::limits::REPLICATION_DEFAULT;
 use hcube_core::placement::effective_replication;
 
-use super::address::{ServerAddress, host_of};
+use super::address::{ServerAddress, server_name};
 use super::files::{SETTINGS, clear_data};
 use super::peer::{OwnPeer, POLL, address_of, known_members};
 use super::process;
@@ -26,10 +26,13 @@ const REPLICATED_SERVERS_MIN: usize = 3;
 /// Runs `hcube server leave`.
 pub async fn run(args: &LeaveArgs, output: &Output) -> anyhow::Result<()> {
     let peer = OwnPeer::load(&args.dir.config_dir)?;
-    let identity = peer.identity().await.context(
-        "the peer of this server does not respond; start it with `systemctl start hcube`. If its disk is lost, another server \
-         can take its place with `hcube server replace`",
-    )?;
+    let identity = peer.identity().await.with_context(|| {
+        format!(
+            "the peer of this server does not respond; start it with `{}`. If its disk is lost, another server can take its \
+             place with `hcube server replace`",
+            process::start_command(&peer.files)
+        )
+    })?;
     if identity.cluster_id.is_none() {
         check_unknown(&peer).await?;
         return forget(&peer, args.keep_files, output).await;
@@ -45,8 +48,9 @@ pub async fn run(args: &LeaveArgs, output: &Output) -> anyhow::Result<()> {
     let own = own.context("the hypercube does not list this server; see `hcube server status`")?;
     anyhow::ensure!(
         members.members.len() > 1,
-        "this is the only server of the hypercube, so it cannot leave. To end the hypercube with all its messages, stop the \
-         service (`systemctl disable --now hcube`) and delete {} and {}",
+        "this is the only server of the hypercube, so it cannot leave. To end the hypercube with all its messages, {} and \
+         delete {} and {}",
+        process::stop_advice(&peer.files, "disable --now"),
         peer.settings.data_dir().display(),
         peer.files.dir().display()
     );
@@ -107,7 +111,7 @@ pub async fn drain_and_remove(
     anyhow::ensure!(
         own.vertex == highest.vertex,
         "only {}, the server with the highest label, can take the place of another one; run the command there",
-        host_of(&highest.client_address)
+        server_name(&highest.client_address)
     );
     let administration = peer.administration(&others(members, identity)?).await?;
     let (admins, cluster) = (administration.admins(), administration.cluster());
@@ -147,7 +151,7 @@ async fn give_place(
     members: &Members,
     output: &Output,
 ) -> anyhow::Result<()> {
-    let (name, own_name) = (host_of(&highest.client_address), host_of(&own.client_address));
+    let (name, own_name) = (server_name(&highest.client_address), server_name(&own.client_address));
     let identity = peer.identity().await?;
     let mut servers = others(members, &identity)?;
     let administration = peer.administration(&servers).await?;
@@ -155,18 +159,19 @@ async fn give_place(
     if members.members.len() <= usize::from(replication).max(REPLICATED_SERVERS_MIN) {
         bail!(
             "only {name}, the server with the highest label, can leave a hypercube of {} servers. To take this one out, put a \
-             new server in its place: stop the service here (`systemctl stop hcube`), and run `HCUBE_INVITATION=TOKEN hcube \
+             new server in its place: {} here, and run `HCUBE_INVITATION=TOKEN hcube \
              server replace {name} --lost {own_name}` there, with an invitation from `hcube server invite` on {name}",
-            members.members.len()
+            members.members.len(),
+            process::stop_advice(&peer.files, "stop")
         );
     }
     anyhow::ensure!(
-        process::has_service(),
+        process::has_service(&peer.files),
         "this server is not the last one, so its peer has to stop while {name} takes its place, and there is no service to stop. \
          Stop the peer, and run `hcube server replace --lost {own_name}` on {name}"
     );
     // The highest server empties its disk, so it cannot respond all the time.
-    servers.retain(|server| server.host != name);
+    servers.retain(|server| server.to_string() != name);
     let contact = servers.first().context("no server responds except this one and the last one")?;
     output.info(format_args!(
         "servers leave in the order of their labels, so {name} takes the place of this one. Run this on {name}:\n\n\
@@ -181,7 +186,7 @@ async fn give_place(
     })
     .await?;
     output.info(format_args!("stopping this server, so that {name} can take its place"));
-    process::stop_service()?;
+    process::stop_service(&peer.files)?;
     let goal = format!("{name} to take the place of this server");
     wait_until(&administration, &goal, output, |members| !is_present(members, own)).await
 }
@@ -206,7 +211,7 @@ async fn wait_until(
 /// Stops the peer for good, and deletes its data and the secrets of the hypercube.
 async fn forget(peer: &OwnPeer, keep_files: bool, output: &Output) -> anyhow::Result<()> {
     let data_dir = peer.settings.data_dir();
-    if !process::stop_service()? {
+    if !process::stop_service(&peer.files)? {
         let mut progress = Progress::new(output);
         while peer.identity().await.is_ok() {
             progress.wait_for("the peer of this server to be stopped; press Ctrl-C in its terminal");

@@ -97,7 +97,7 @@ impl OwnPeer {
         while !self.is_ready().await? {
             anyhow::ensure!(
                 begun.elapsed() < timeout,
-                "this server is not ready after {} s; see its log with `journalctl -u hcube`, and repeat the command",
+                "this server is not ready after {} s; see its log, of a service with `journalctl -u hcube`, and repeat the command",
                 timeout.as_secs()
             );
             tokio::time::sleep(POLL).await;

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use hcube_api::admin::PeerIdentity;
 use hcube_cli_common::output::Output;
+use hcube_cli_common::shell;
 use hcube_process::ShutdownSignals;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 
-use super::files::ConfigDir;
+use super::files::{ConfigDir, IDENTITY};
 use super::peer::{OwnPeer, POLL};
 use super::settings::Settings;
 
@@ -33,7 +34,11 @@ pub enum StartedPeer {
     /// A service, or a process that the user has started.
     Independent,
     /// A child of this command.
-    Child(Child),
+    Child {
+        child: Box<Child>,
+        /// The peer ends when this is closed. It is kept apart, because `Child::wait` would close it.
+        _stdin: Option<ChildStdin>,
+    },
 }
 
 /// Starts the peer, unless it runs, and waits for its identity. `is_changed`: whether its settings are newer than a
@@ -44,36 +49,47 @@ pub async fn start(
     foreground: bool,
     output: &Output,
 ) -> anyhow::Result<(StartedPeer, PeerIdentity)> {
+    let has_service = has_service(&peer.files);
     if let Ok(identity) = peer.identity().await {
+        // Each running peer has this file. The peer of another server on this machine accepts the same token.
+        anyhow::ensure!(
+            has_service || !matches!(peer.settings.data_dir().join(IDENTITY).try_exists(), Ok(false)),
+            "port {} belongs to a peer with another data directory than {}; stop that peer, or select other ports with \
+             --base-port",
+            peer.settings.client_listen()?.port(),
+            peer.settings.data_dir().display()
+        );
         anyhow::ensure!(
             !foreground,
             "the peer of this server runs already; repeat the command without --foreground"
         );
-        if is_changed && !has_service() {
+        if is_changed && !has_service {
             output.info("restart the peer of this server to apply its new settings");
         }
-        if !is_changed || !has_service() {
+        if !is_changed || !has_service {
             return Ok((StartedPeer::Independent, identity));
         }
-    } else if !is_service_active() {
+    } else if !(has_service && is_successful(&["is-active", SERVICE])) {
         check_ports(&peer.settings)?;
     }
     let mut process = StartedPeer::Independent;
     if foreground {
-        process = StartedPeer::Child(spawn(&peer.settings)?);
-    } else if has_service() {
+        process = spawn(&peer.settings)?;
+    } else if has_service {
         output.info("starting the service hcube");
         systemctl(&["enable", SERVICE])?;
         systemctl(&["restart", SERVICE])?;
     } else {
-        let reason = if Path::new(SYSTEMD).exists() {
+        let reason = if !peer.files.is_default() {
+            "the service hcube only reads /etc/hcube"
+        } else if Path::new(SYSTEMD).exists() {
             "there is no service hcube: install the package of hcube"
         } else {
             "systemd does not run here"
         };
         bail!(
-            "{reason}. Repeat the command with --foreground, or start the peer with `hcube server run` and repeat the \
-             command"
+            "{reason}. Repeat the command with --foreground, or start the peer with `{}` and repeat the command",
+            run_command(&peer.files)
         );
     }
     let identity = wait_for_identity(peer, &mut process).await?;
@@ -87,19 +103,19 @@ async fn wait_for_identity(peer: &OwnPeer, process: &mut StartedPeer) -> anyhow:
             Ok(identity) => return Ok(identity),
             Err(error) => error,
         };
-        if let StartedPeer::Child(child) = process
+        if let StartedPeer::Child { child, .. } = process
             && let Some(status) = child.try_wait()?
         {
             bail!("the peer has ended ({status}); its messages above say why");
         }
         if matches!(process, StartedPeer::Independent) && restarts() >= RESTARTS_MAX {
-            bail!("the service hcube fails to start{}", last_log());
+            bail!("the service hcube fails to start{}", last_log(&peer.files));
         }
         if begun.elapsed() >= START_TIMEOUT {
             return Err(error.context(format!(
                 "the peer does not respond after {} s{}",
                 START_TIMEOUT.as_secs(),
-                last_log()
+                last_log(&peer.files)
             )));
         }
         tokio::time::sleep(POLL).await;
@@ -138,11 +154,34 @@ fn command(settings: &Settings) -> anyhow::Result<std::process::Command> {
     Ok(command)
 }
 
-fn spawn(settings: &Settings) -> anyhow::Result<Child> {
+fn spawn(settings: &Settings) -> anyhow::Result<StartedPeer> {
     let mut command = command(settings)?;
     // The peer ends if this process is killed.
     command.arg("--end-with-stdin").stdin(Stdio::piped());
-    Command::from(command).spawn().context("cannot start the peer")
+    let mut child = Command::from(command).spawn().context("cannot start the peer")?;
+    Ok(StartedPeer::Child { _stdin: child.stdin.take(), child: Box::new(child) })
+}
+
+/// The command that starts the peer without the service.
+pub fn run_command(files: &ConfigDir) -> String {
+    if files.is_default() {
+        return "hcube server run".to_owned();
+    }
+    format!("hcube server run --config-dir {}", shell::word(files.dir()))
+}
+
+/// How users start the peer.
+pub fn start_command(files: &ConfigDir) -> String {
+    if has_service(files) { format!("systemctl start {SERVICE}") } else { run_command(files) }
+}
+
+/// How users stop the peer. `verb` is that of systemctl.
+pub fn stop_advice(files: &ConfigDir, verb: &str) -> String {
+    if has_service(files) {
+        format!("stop the service (`systemctl {verb} {SERVICE}`)")
+    } else {
+        "stop the peer (Ctrl-C in its terminal)".to_owned()
+    }
 }
 
 /// Runs the peer in place of this process.
@@ -153,11 +192,14 @@ pub fn replace_this_process(config_dir: &Path) -> anyhow::Result<()> {
 
 impl StartedPeer {
     /// Waits for the end of a child, and passes on signals to it.
-    pub async fn supervise(self, output: &Output) -> anyhow::Result<()> {
-        let Self::Child(mut child) = self else { return Ok(()) };
-        output.flush()?;
-        output.info("the peer runs until you press Ctrl-C; start it again with `hcube server run`");
+    pub async fn supervise(self, files: &ConfigDir, output: &Output) -> anyhow::Result<()> {
+        let Self::Child { mut child, _stdin } = self else { return Ok(()) };
         let mut signals = ShutdownSignals::install()?;
+        output.flush()?;
+        output.info(format_args!(
+            "the peer runs until you press Ctrl-C; start it again with `{}`",
+            run_command(files)
+        ));
         let status = tokio::select! {
             status = child.wait() => status?,
             _ = signals.recv() => {
@@ -179,8 +221,8 @@ fn terminate(child: &Child) {
 }
 
 /// Stops the service for good. Returns whether there is one.
-pub fn stop_service() -> anyhow::Result<bool> {
-    if !has_service() {
+pub fn stop_service(files: &ConfigDir) -> anyhow::Result<bool> {
+    if !has_service(files) {
         return Ok(false);
     }
     systemctl(&["disable", SERVICE])?;
@@ -195,13 +237,9 @@ pub fn restart_service_after(clear: impl FnOnce() -> anyhow::Result<()>) -> anyh
     systemctl(&["start", SERVICE])
 }
 
-/// Whether systemd manages this machine and has the service.
-pub fn has_service() -> bool {
-    Path::new(SYSTEMD).exists() && is_successful(&["cat", SERVICE])
-}
-
-fn is_service_active() -> bool {
-    Path::new(SYSTEMD).exists() && is_successful(&["is-active", SERVICE])
+/// Whether systemd manages this machine and has the service, and the service belongs to these files.
+pub fn has_service(files: &ConfigDir) -> bool {
+    files.is_default() && Path::new(SYSTEMD).exists() && is_successful(&["cat", SERVICE])
 }
 
 fn is_successful(arguments: &[&str]) -> bool {
@@ -225,8 +263,8 @@ fn restarts() -> u32 {
 }
 
 /// The end of the service's log, as a part of an error.
-fn last_log() -> String {
-    if !has_service() {
+fn last_log(files: &ConfigDir) -> String {
+    if !has_service(files) {
         return String::new();
     }
     // Only lines of the peer, without those of systemd.

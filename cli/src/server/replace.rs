@@ -10,7 +10,7 @@ use hcube_cli_common::output::Output;
 use hcube_cli_common::progress::Progress;
 use hcube_core::ids::Vertex;
 
-use super::address::{ServerAddress, host_of, own_addresses};
+use super::address::{ServerAddress, host_of, own_addresses, server_name};
 use super::files::{ConfigDir, clear_data};
 use super::peer::{OwnPeer, POLL, known_members};
 use super::settings::Settings;
@@ -36,11 +36,11 @@ pub async fn run(args: &ReplaceArgs, output: &Output) -> anyhow::Result<()> {
     if lost.state == MemberState::Up && lost.incarnation != identity.incarnation {
         output.info(format_args!(
             "{} still responds, so this command waits until `hcube server leave` has stopped it there",
-            host_of(&lost.client_address)
+            server_name(&lost.client_address)
         ));
     }
     if join::is_member(&members, &identity, &peer)? && lost.incarnation != identity.incarnation {
-        if !process::has_service() {
+        if !process::has_service(&peer.files) {
             bail!(
                 "this server is a member itself. To move it, let it leave with `hcube server leave`, and repeat the command \
                  with an invitation"
@@ -68,7 +68,7 @@ pub async fn run(args: &ReplaceArgs, output: &Output) -> anyhow::Result<()> {
             }
             Ok(false) => {}
             Err(error) if has_code(&error, Code::StillAlive) => {
-                let host = host_of(&lost.client_address);
+                let host = server_name(&lost.client_address);
                 let goal = format!("{host} to stop: run `hcube server leave` there, or stop its service");
                 progress.wait_for(&goal);
                 tokio::time::sleep(POLL).await;
@@ -78,7 +78,7 @@ pub async fn run(args: &ReplaceArgs, output: &Output) -> anyhow::Result<()> {
     }
     progress.end();
     join::finish(&peer, &member, output).await?;
-    process.supervise(output).await
+    process.supervise(&peer.files, output).await
 }
 
 fn has_code(error: &anyhow::Error, code: Code) -> bool {
@@ -110,8 +110,9 @@ fn find<'m>(members: &'m Members, text: &str) -> anyhow::Result<&'m MemberStatus
         });
         found.next().filter(|_| found.next().is_none())
     };
-    let names = || all().map(|member| format!("{} ({})", host_of(&member.client_address), member.label));
-    by_label.or_else(by_address).with_context(|| {
+    let names = || all().map(|member| format!("{} ({})", server_name(&member.client_address), member.label));
+    let by_name = || all().find(|member| server_name(&member.client_address) == text);
+    by_label.or_else(by_name).or_else(by_address).with_context(|| {
         format!("there is no server {text}; servers are {}", names().collect::<Vec<_>>().join(", "))
     })
 }
@@ -120,10 +121,12 @@ fn find<'m>(members: &'m Members, text: &str) -> anyhow::Result<&'m MemberStatus
 fn own<'m>(members: &'m Members, peer: &OwnPeer) -> anyhow::Result<&'m MemberStatus> {
     let (own, _) = peer.settings.addresses()?;
     let addresses: Vec<String> = own_addresses()?.iter().map(ToString::to_string).collect();
-    let is_own = |member: &&MemberStatus| {
-        member.peer_address == own || addresses.iter().any(|address| address == host_of(&member.peer_address))
-    };
-    members.members.iter().find(is_own).with_context(|| {
+    let same = members.members.iter().find(|member| member.peer_address == own);
+    let is_here =
+        |member: &&MemberStatus| addresses.iter().any(|address| address == host_of(&member.peer_address));
+    let mut here = members.members.iter().filter(is_here);
+    // Several servers can share a machine.
+    same.or_else(|| here.next().filter(|_| here.next().is_none())).with_context(|| {
         format!("no server of the hypercube has the address {own}; select the one to replace with --lost, such as --lost server2")
     })
 }

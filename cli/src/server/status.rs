@@ -32,7 +32,11 @@ struct ServerStatus {
 pub async fn run(config_dir: &Path, output: &Output) -> anyhow::Result<()> {
     let peer = OwnPeer::load(config_dir)?;
     let identity = peer.identity().await.with_context(|| {
-        let start = if process::has_service() { "systemctl status hcube" } else { "hcube server run" };
+        let start = if process::has_service(&peer.files) {
+            "systemctl status hcube".to_owned()
+        } else {
+            process::run_command(&peer.files)
+        };
         format!("the peer of this server does not respond; see `{start}`")
     })?;
     let mut status = ServerStatus {
