@@ -12,6 +12,7 @@ use hcube_verify::verify::VerifyArgs;
 pub mod access;
 pub mod backup;
 pub mod cluster;
+pub mod config;
 pub mod console;
 pub mod groups;
 pub mod kube;
@@ -61,7 +62,7 @@ const GLOBAL: &str = "Global options";
 #[derive(Debug, Clone, Args)]
 pub struct Global {
     /// URLs of peers, separated by commas; one is enough, because every peer serves every request [default: that in the
-    /// directory HCUBE_DIR or /hcube, or all peers of the local hypercube]
+    /// directory HCUBE_DIR or /hcube, that of `hcube config`, or all peers of the local hypercube]
     #[arg(
         long,
         aliases = ["server", "url"],
@@ -175,6 +176,9 @@ pub enum Command {
     /// Show a hypercube on Kubernetes
     #[command(subcommand, name = "k8s")]
     K8s(K8sCommand),
+    /// Save the endpoint that commands use by default, with its certificate authority and token
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Find common problems: peers, versions, clocks, disks, leaders and consumer groups; fails if there are any
     Doctor,
     /// Explain an error code or an exit code, with its cause and the next step
@@ -215,6 +219,7 @@ impl Command {
             Self::Demo(_)
             | Self::Local(_)
             | Self::Server(_)
+            | Self::Config(_)
             | Self::Explain { .. }
             | Self::Completions { .. }
             | Self::Manual { .. }
@@ -408,6 +413,18 @@ mod tests {
             "hcube k8s grant delete invoices",
             "hcube topic list --hypercube demo --service-account billing/invoicer",
             "hcube completions bash",
+            "hcube pull t --key alice --last 1",
+            "hcube subscribe t -f --grep timeout",
+            "hcube search t timeout",
+            "hcube group lag",
+            "hcube group lag billing",
+            "hcube group describe billing",
+            "hcube group dlq t billing",
+            "hcube dlq billing",
+            "hcube metrics",
+            "hcube clients",
+            "hcube cluster config 101",
+            "hcube config set endpoint server1:8000",
         ] {
             assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());
         }
@@ -452,6 +469,9 @@ mod tests {
             "hcube group retry a g 0:1 --all",
             "hcube group discard a g 17",
             "hcube subscribe a --no-ack",
+            "hcube subscribe a --group g --key k",
+            "hcube publish a -K: --key-field id",
+            "hcube group delete g",
             "hcube ack a g",
             "hcube ack a g 0:1",
             "hcube ack a g l0-51-0-1 --retry --release",

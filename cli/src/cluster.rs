@@ -1,7 +1,7 @@
 //! `hcube cluster` and `hcube route`.
 
 use hcube_cli_common::connection::Connection;
-use hcube_cli_common::output::Output;
+use hcube_cli_common::output::{Output, printable};
 use hcube_cli_common::route;
 use hcube_client::Client;
 
@@ -11,14 +11,18 @@ use crate::k8s::PortForward;
 
 mod administration;
 mod changes;
+mod clients;
 mod draw;
+mod each_peer;
 mod members;
 pub mod plan;
 mod recovery;
+mod settings;
 mod status;
 mod watch;
 
 pub use administration::Administration;
+pub use each_peer::peer_at;
 #[cfg(feature = "top")]
 pub use status::state_name;
 pub use status::summary;
@@ -44,6 +48,13 @@ pub async fn run(
         ClusterCommand::Plan { peers, replication } => {
             plan::run(peers, replication, &connection.client()?, output).await
         }
+        ClusterCommand::Clients(choice) => {
+            clients::run(choice.peer.as_deref(), &connection.client()?, output).await
+        }
+        ClusterCommand::Settings(choice) => {
+            settings::run(choice.peer.as_deref(), &connection.client()?, output).await
+        }
+        ClusterCommand::Metrics { peer } => metrics(peer.as_deref(), &connection.client()?, output).await,
         ClusterCommand::Members { admin } => {
             let administration = Administration::find(&admin, connection, forward).await?;
             output.document(&administration.members().await?, members::table)
@@ -70,6 +81,22 @@ pub async fn run(
             changes::set_replication(&administration, replication, wait, output).await
         }
     }
+}
+
+/// Runs `hcube cluster metrics`.
+async fn metrics(peer: Option<&str>, client: &Client, output: &Output) -> anyhow::Result<()> {
+    let text = match peer {
+        Some(_) => each_peer::ask(client, peer, None, async |one| one.metrics().await, output)
+            .await?
+            .answers
+            .concat(),
+        None => client.metrics().await?,
+    };
+    if output.is_json() {
+        return output.json(&serde_json::json!({ "metrics": text }));
+    }
+    // Labels have the names of groups.
+    output.write(if output.is_terminal() { printable(&text) } else { text.as_str().into() }.as_bytes())
 }
 
 /// Runs `hcube route`.

@@ -15,7 +15,7 @@ use hcube_cli_common::output::Output;
 use hcube_client::{Client, Error};
 
 use crate::args::Cli;
-use crate::local;
+use crate::{config, local};
 
 /// The script sets this variable when it asks for candidates.
 const VARIABLE: &str = "HCUBE_COMPLETE";
@@ -114,7 +114,7 @@ fn selected() -> Option<Connection> {
     }
     let endpoints: Vec<String> = matches.get_many("endpoint").into_iter().flatten().cloned().collect();
     let file = |name| path(&matches, name);
-    Connection::find(&endpoints, file("ca_file"), file("token_file"), local::default_dir().as_deref()).ok()
+    config::connection(&endpoints, file("ca_file"), file("token_file"), local::default_dir().as_deref()).ok()
 }
 
 fn path<'m>(matches: &'m ArgMatches, name: &str) -> Option<&'m Path> {

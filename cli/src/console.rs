@@ -4,9 +4,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
 use hcube_cli_common::signals;
+use hcube_client::Client;
+use reqwest::Method;
+use reqwest::header::HeaderMap;
 use serde_json::json;
 
 use crate::args::ConsoleArgs;
@@ -23,7 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(args: ConsoleArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     let fragment = args.view.map(|view| view.fragment()).unwrap_or_default();
     if connection.scheme() == "http" && connection.proxy.is_none() {
-        let url = format!("{}/console/{fragment}", responding(connection).await?);
+        let endpoint = responding(connection).await?;
+        check_served(&connection.with_endpoints([endpoint.clone()]).client()?).await?;
+        let url = format!("{endpoint}/console/{fragment}");
         print(&url, output)?;
         open(&url);
         return Ok(());
@@ -31,6 +37,7 @@ pub async fn run(args: ConsoleArgs, connection: &Connection, output: &Output) ->
     let client = connection.client()?;
     // Reports a wrong address, certificate or token here instead of in the browser.
     client.cluster().await?;
+    check_served(&client).await?;
     let proxy = ConsoleProxy::bind(client).await?;
     print(&proxy.url(&fragment), output)?;
     output.info("the console is open until you press Ctrl-C");
@@ -38,6 +45,17 @@ pub async fn run(args: ConsoleArgs, connection: &Connection, output: &Output) ->
     tokio::select! {
         served = proxy.serve() => served,
         () = signals::interrupted() => Ok(()),
+    }
+}
+
+/// Fails if the console is turned off.
+async fn check_served(client: &Client) -> anyhow::Result<()> {
+    let page = client.forward(Method::GET, "/console/", HeaderMap::new(), Bytes::new()).await;
+    match page.as_ref().err().and_then(hcube_client::Error::problem) {
+        Some(problem) if problem.extra.get("reason").is_some_and(|reason| reason == "no-console") => {
+            anyhow::bail!("{}", problem.detail)
+        }
+        _ => Ok(()),
     }
 }
 

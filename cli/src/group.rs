@@ -1,64 +1,37 @@
 //! `hcube group`.
 
-use std::time::Duration;
-
 use hcube_api::groups::{DeadMessages, GroupDescription, GroupLag, ResetGroup};
-use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::messages::Message;
 use hcube_cli_common::output::{Output, Table, grouped, message_count};
 use hcube_client::Client;
 use hcube_core::consumer_group::GroupOrder;
-use serde::Serialize;
-use tokio::time::timeout;
+use hcube_core::topic::alias_of;
 
-use crate::args::groups::{AnyGroupName, GroupCommand, GroupName};
+use crate::args::groups::{AnyGroupName, GroupCommand, GroupName, LagArgs, SoughtGroup};
+pub use crate::rough_time::about;
 use crate::topic::age_text;
 
 pub mod kafka;
+mod search;
 
 use kafka::{AnyGroup, own_only};
+use search::AllGroups;
 
-/// How long the list waits for the groups of Kafka clients.
-const KAFKA_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum length of a dead message's value in the table.
 const VALUE_CHARS: usize = 40;
 
 /// Runs the command.
 pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> anyhow::Result<()> {
     match command {
-        GroupCommand::List { topic } => {
-            let topics = match &topic {
-                Some(topic) => vec![topic.clone()],
-                None => client
-                    .list_topics()
-                    .await?
-                    .into_iter()
-                    .filter(|topic| topic.groups > 0)
-                    .map(|topic| topic.name)
-                    .collect(),
-            };
-            let mut groups = Vec::new();
-            for topic in topics {
-                groups.extend(client.groups(&topic).await?);
-            }
-            // Those of Kafka clients need a leader for each of their coordinators.
-            let kafka_groups = match timeout(KAFKA_TIMEOUT, client.kafka_groups(topic.as_ref())).await {
-                Ok(Ok(kafka_groups)) => kafka_groups,
-                Ok(Err(error)) => {
-                    output.info(format_args!("without the groups of Kafka clients: {error}"));
-                    Vec::new()
-                }
-                Err(_) => {
-                    output.info(format_args!(
-                        "without the groups of Kafka clients: no response within {} s; look for a cause with `hcube doctor`",
-                        KAFKA_TIMEOUT.as_secs()
-                    ));
-                    Vec::new()
-                }
-            };
-            output.document(&AllGroups { groups, kafka_groups }, list)
+        GroupCommand::List { topic } | GroupCommand::Lag(LagArgs { topic, group: None }) => {
+            output.document(&search::list(client, topic.as_ref(), output).await?, list)
         }
-        GroupCommand::Show { group: AnyGroupName { topic, group }, kafka } => {
+        GroupCommand::Lag(LagArgs { topic, group: Some(group) }) => {
+            let topic = search::topic_of(client, topic, &group, output).await?;
+            AnyGroup::new(client, &topic, &group, false).show(output).await
+        }
+        GroupCommand::Show { group: SoughtGroup { topic, group }, kafka } => {
+            let topic = search::topic_of(client, topic, &group, output).await?;
             AnyGroup::new(client, &topic, &group, kafka).show(output).await
         }
         GroupCommand::Create { group: GroupName { topic, group }, settings } => {
@@ -82,7 +55,9 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             output.info(format_args!("{group} deleted"));
             if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }
         }
-        GroupCommand::Dead { group: GroupName { topic, group } } => {
+        GroupCommand::Dead { group: SoughtGroup { topic, group } } => {
+            let topic = search::topic_of(client, topic, &group, output).await?;
+            let group = alias_of(&group);
             let dead = client.dead_messages(&topic, &group).await;
             let dead = own_only(client, (&topic, &group), dead).await?;
             let listed = dead.messages.len() as u64;
@@ -100,14 +75,6 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             show(&own_only(client, (&topic, &group), discarded).await?, output)
         }
     }
-}
-
-/// The consumer groups of both kinds.
-#[derive(Debug, Serialize)]
-struct AllGroups {
-    groups: Vec<GroupDescription>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    kafka_groups: Vec<KafkaGroupDescription>,
 }
 
 fn show(group: &GroupDescription, output: &Output) -> anyhow::Result<()> {
@@ -176,13 +143,6 @@ fn cells(lag: &GroupLag) -> [String; 6] {
     let GroupLag { lag, lag_seconds, in_flight, retrying, dead, expired } = *lag;
     let behind = if lag == 0 { "-".to_owned() } else { about(lag_seconds) };
     [grouped(lag), behind, grouped(in_flight), grouped(retrying), grouped(dead), grouped(expired)]
-}
-
-/// Formats a time in the largest unit that has at least two of it, rounded down.
-pub fn about(seconds: u64) -> String {
-    let units = [(86_400, "d"), (3_600, "h"), (60, "m")];
-    let unit = units.into_iter().find(|(unit, _)| seconds >= 2 * unit);
-    unit.map_or_else(|| format!("{seconds}s"), |(unit, name)| format!("{}{name}", seconds / unit))
 }
 
 fn list_dead(dead: &DeadMessages) -> Table {

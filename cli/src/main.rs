@@ -18,6 +18,7 @@ mod args;
 mod backup;
 mod cluster;
 mod completion;
+mod config;
 mod console;
 mod doctor;
 mod explain;
@@ -37,6 +38,7 @@ mod pull;
 #[cfg(test)]
 mod reference;
 mod replica;
+mod rough_time;
 mod server;
 mod stored;
 mod subscribe;
@@ -51,7 +53,7 @@ mod work;
 
 use args::local::NodeCli;
 use args::tips::add_tip;
-use args::{ArgSources, Cli, Command, Global, Target};
+use args::{ArgSources, Cli, Command, Global, LocalCommand, Target};
 use k8s::PortForward;
 
 fn main() -> ExitCode {
@@ -175,7 +177,10 @@ async fn connect(global: Global, target: Target) -> anyhow::Result<(Connection, 
             let local = local::default_dir().filter(|dir| dir.join("url").exists());
             let dir = local.or_else(server::default_dir);
             let (ca_file, token_file) = (ca_file.as_deref(), token_file.as_deref());
-            let connection = Connection::find(&endpoint, ca_file, token_file, dir.as_deref())?;
+            let connection = match server::selected_dir() {
+                Some(dir) => Connection::find(&endpoint, ca_file, token_file, Some(&dir))?,
+                None => config::connection(&endpoint, ca_file, token_file, dir.as_deref())?,
+            };
             Ok((server::with_administration(connection)?, None))
         }
         Target::Kubernetes => {
@@ -201,7 +206,13 @@ async fn run_command(
     let client = || connection.client();
     match command {
         Command::Demo(args) => hcube_verify::demo::run(args, output).await,
-        Command::Local(command) => local::run(command, output).await,
+        Command::Local(command) => {
+            if matches!(command, LocalCommand::Up(_)) {
+                config::report_saved_endpoint(output);
+            }
+            local::run(command, output).await
+        }
+        Command::Config(command) => config::run(command, output),
         Command::Server(command) => server::run(command, output).await,
         Command::Topic(command) => topic::run(command, connection, forward, output).await,
         Command::Publish(args) => publish::run(args, connection, output).await,

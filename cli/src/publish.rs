@@ -23,6 +23,8 @@ mod encoding;
 mod guess;
 mod input;
 mod json;
+mod keys;
+mod layout;
 pub mod lines;
 mod peek;
 mod reader;

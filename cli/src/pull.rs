@@ -1,6 +1,9 @@
 //! `hcube pull`, and the output of messages.
 
-use std::time::Duration;
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use hcube_api::cursor::Cursor;
 use hcube_api::label::Label;
@@ -17,27 +20,37 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use crate::args::PullArgs;
+use crate::args::messages::FilterArgs;
 use crate::args::position::Position;
 use crate::stored::{StoredMessages, StoredQuery};
 
+pub mod start;
+
 /// Prints the messages that are stored when the command starts, or waits for the first ones if there are none.
 pub async fn run(args: PullArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
-    let printer = Printer::new(&args.topics, output);
+    let printer = Printer::new(&args.topics, output).only(&args.filter);
     let topics = matching_topics(&args.topics, client).await?;
     let replica = match &args.replica {
         Some(peer) => Some(find_peer(client, peer).await?),
         None => None,
     };
-    let mut positions = topics.into_iter().map(|topic| (topic, args.read.start())).collect();
-    let mut wait = args.wait;
+    let query = || StoredQuery { read: &args.read, replica: replica.clone(), follows: false };
+    let mut positions = start::positions(client, topics, query(), &args.filter, output).await?;
+    let mut deadline = None;
     loop {
-        let query = StoredQuery { read: &args.read, replica: replica.clone(), follows: false };
-        let mut stored = StoredMessages::open(client, positions, query, output).await?;
+        let mut stored = StoredMessages::open(client, positions, query(), output).await?;
         let printed = print_stored(&mut stored, args.read.limit.unwrap_or(u64::MAX), &printer).await?;
+        // New messages may not match the filter. Then the wait continues.
+        let waits_again = args.filter.is_set() && stored.positions().any(|(topic, _)| topic.messages > 0);
+        let wait = match deadline {
+            None => args.wait,
+            Some(deadline) if waits_again => Instant::saturating_duration_since(&deadline, Instant::now()),
+            Some(_) => Duration::ZERO,
+        };
         if printed == 0 && !wait.is_zero() && args.read.limit != Some(0) {
+            deadline = Some(Instant::now() + wait);
             stored.wait(wait).await?;
             positions = stored.positions().map(|(topic, cursor)| (topic.name.clone(), at(cursor))).collect();
-            wait = Duration::ZERO;
             continue;
         }
         if printed == 0 && args.read.ends_before_start() {
@@ -46,10 +59,16 @@ pub async fn run(args: PullArgs, client: &Client, output: &Output) -> anyhow::Re
             output.info("no messages");
         }
         // Of several topics, only those with messages: there may be thousands.
-        for (topic, cursor) in
-            stored.positions().filter(|(topic, _)| topic.messages > 0 || !printer.has_topic)
-        {
-            let messages = message_count(topic.messages);
+        for (topic, cursor) in stored.positions() {
+            let counts = printer.counts(&topic.name);
+            if counts.printed == 0 && printer.has_topic {
+                continue;
+            }
+            let messages = if args.filter.is_set() {
+                format!("found {} of {}", grouped(counts.printed), message_count(counts.read))
+            } else {
+                message_count(counts.printed)
+            };
             let name = if printer.has_topic { format!("{}: ", topic.name) } else { String::new() };
             output.info(format_args!("{name}{messages}; to continue, use --from {cursor}"));
         }
@@ -71,8 +90,7 @@ pub async fn print_stored(
 ) -> anyhow::Result<u64> {
     let mut left = limit;
     while let Some((topic, messages)) = stored.next(left).await? {
-        printer.print(topic, &messages)?;
-        left -= messages.len() as u64;
+        left -= printer.print(topic, &messages)?;
     }
     Ok(limit - left)
 }
@@ -121,6 +139,15 @@ pub struct Printer<'o> {
     /// Whether each line of text begins with the topic.
     has_topic: bool,
     time_zone: TimeZone,
+    filter: FilterArgs,
+    counts: RefCell<HashMap<Name, MessageCounts>>,
+}
+
+/// The messages of a topic that a printer has received, and those that it has printed.
+#[derive(Debug, Clone, Copy, Default)]
+struct MessageCounts {
+    read: u64,
+    printed: u64,
 }
 
 /// JSON output for a message. `hcube publish` accepts it.
@@ -135,11 +162,31 @@ impl<'o> Printer<'o> {
     /// For the messages of these topics. Text contains the name of the topic unless there can only be one.
     pub fn new(topics: &[TopicPattern], output: &'o Output) -> Self {
         let has_topic = !matches!(topics, [TopicPattern::Exact(_)]);
-        Self { output, has_topic, time_zone: TimeZone::system() }
+        let (filter, counts) = (FilterArgs::default(), RefCell::default());
+        Self { output, has_topic, time_zone: TimeZone::system(), filter, counts }
     }
 
-    pub fn print(&self, topic: &Name, messages: &[Message]) -> anyhow::Result<()> {
-        messages.iter().try_for_each(|message| self.print_one(topic, message))
+    /// Leaves out the messages that do not match.
+    pub fn only(self, filter: &FilterArgs) -> Self {
+        Self { filter: filter.clone(), ..self }
+    }
+
+    /// Returns the number of printed messages.
+    pub fn print(&self, topic: &Name, messages: &[Message]) -> anyhow::Result<u64> {
+        let mut printed = 0;
+        for message in messages.iter().filter(|message| self.filter.matches(&message.record)) {
+            self.print_one(topic, message)?;
+            printed += 1;
+        }
+        let mut counts = self.counts.borrow_mut();
+        let counts = counts.entry(topic.clone()).or_default();
+        counts.read += messages.len() as u64;
+        counts.printed += printed;
+        Ok(printed)
+    }
+
+    fn counts(&self, topic: &Name) -> MessageCounts {
+        self.counts.borrow().get(topic).copied().unwrap_or_default()
     }
 
     fn print_one(&self, topic: &Name, message: &Message) -> anyhow::Result<()> {
@@ -153,7 +200,12 @@ impl<'o> Printer<'o> {
                 let time = local_time(timestamp_ms, &self.time_zone);
                 let key = record.key.as_deref().map_or("-".into(), String::from_utf8_lossy);
                 let key = if output.is_terminal() { one_line(&key) } else { (*key).into() };
-                output.write(format!("{time}\t{topic}\t{partition}:{offset}\t{key}\t").as_bytes())?;
+                output.write(format!("{time}\t{topic}\t{partition}:{offset}\t").as_bytes())?;
+                output.write(&cell(key.as_bytes()))?;
+                output.write(b"\t")?;
+                if !output.is_terminal() {
+                    return output.line(&cell(value));
+                }
             }
             Format::Table if self.has_topic => output.write(format!("{topic}\t").as_bytes())?,
             Format::Table => {}
@@ -173,6 +225,20 @@ impl<'o> Printer<'o> {
         };
         output.line(shown.as_bytes())
     }
+}
+
+/// Replaces tabs and line ends by escapes, so that programs find rows and columns. Other bytes stay.
+fn cell(bytes: &[u8]) -> Cow<'_, [u8]> {
+    if !bytes.iter().any(|byte| b"\t\n\r".contains(byte)) {
+        return bytes.into();
+    }
+    let escaped = bytes.iter().flat_map(|byte| match byte {
+        b'\t' => br"\t",
+        b'\n' => br"\n",
+        b'\r' => br"\r",
+        _ => std::slice::from_ref(byte),
+    });
+    escaped.copied().collect()
 }
 
 /// Formats the time of a message.
@@ -230,6 +296,11 @@ mod tests {
         assert_eq!(printed(Format::Table, false), format!("{text}\n"));
         assert_eq!(printed(Format::Table, true), "\\u001b[31mred\tone\ntwo\n");
         assert_eq!(printed(Format::Raw, true), text, "the exact bytes");
+        let piped = printed(Format::Wide, false);
+        assert!(
+            piped.ends_with("\ta\\tb\t\u{1b}[31mred\\tone\\ntwo\n"),
+            "one row with five columns: {piped}"
+        );
         let wide = printed(Format::Wide, true);
         assert!(wide.ends_with("\ta\\tb\t\\u001b[31mred\\tone\\ntwo\n"), "{wide}");
     }

@@ -12,6 +12,7 @@ use hcube_core::ids::Slot;
 use hcube_core::topic::Name;
 use serde::Serialize;
 
+use crate::args::messages::FilterArgs;
 use crate::args::{PullArgs, ReadArgs, ReplicaCommand};
 use crate::pull;
 
@@ -123,7 +124,9 @@ async fn fetch(
     output: &Output,
 ) -> anyhow::Result<()> {
     let topics = vec![TopicPattern::Exact(topic)];
-    pull::run(PullArgs { topics, read, wait: Duration::ZERO, replica: Some(replica) }, client, output).await
+    let filter = FilterArgs::default();
+    pull::run(PullArgs { topics, read, filter, wait: Duration::ZERO, replica: Some(replica) }, client, output)
+        .await
 }
 
 #[cfg(test)]

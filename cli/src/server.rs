@@ -56,19 +56,19 @@ pub fn default_dir() -> Option<PathBuf> {
     Some(config_dir()).filter(|dir| dir.join(URL).exists())
 }
 
+/// Like [`default_dir`], if HCUBE_CONFIG_DIR selects it.
+pub fn selected_dir() -> Option<PathBuf> {
+    std::env::var_os("HCUBE_CONFIG_DIR").and_then(|_| default_dir())
+}
+
 fn config_dir() -> PathBuf {
-    std::env::var_os("HCUBE_CONFIG_DIR").map_or_else(|| "/etc/hcube".into(), PathBuf::from)
+    std::env::var_os("HCUBE_CONFIG_DIR").map_or_else(|| files::DEFAULT_DIR.into(), PathBuf::from)
 }
 
 /// The command that starts the hypercube on this machine.
-pub fn start_command() -> &'static str {
-    if !config_dir().join(SETTINGS).exists() {
-        "hcube local up"
-    } else if process::has_service() {
-        "systemctl start hcube"
-    } else {
-        "hcube server run"
-    }
+pub fn start_command() -> String {
+    let files = ConfigDir::new(&config_dir());
+    if files.has(SETTINGS) { process::start_command(&files) } else { "hcube local up".to_owned() }
 }
 
 /// Adds the administration port of this server to a connection that uses its files.

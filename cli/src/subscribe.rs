@@ -33,9 +33,9 @@ const NEW_TOPICS_INTERVAL: Duration = Duration::from_secs(2);
 /// Runs the command.
 pub async fn run(args: SubscribeArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     if !args.follow && args.group.is_none() {
-        let SubscribeArgs { topics, read, .. } = args;
+        let SubscribeArgs { topics, read, filter, .. } = args;
         let ends_early = read.until.is_some() || read.limit.is_some();
-        let pull = PullArgs { topics, read, wait: Duration::ZERO, replica: None };
+        let pull = PullArgs { topics, read, filter, wait: Duration::ZERO, replica: None };
         pull::run(pull, &connection.client()?, output).await?;
         if !ends_early {
             output.info("to wait for new messages, use --follow");
@@ -47,7 +47,7 @@ pub async fn run(args: SubscribeArgs, connection: &Connection, output: &Output) 
     let subscription = Subscription {
         client: &client,
         left: Cell::new(args.read.limit.unwrap_or(u64::MAX)),
-        printer: Printer::new(&args.topics, output),
+        printer: Printer::new(&args.topics, output).only(&args.filter),
         args: &args,
         output,
         stop: watch::Sender::new(args.read.limit == Some(0)),
@@ -147,14 +147,15 @@ impl Subscription<'_> {
 
     /// Prints the stored messages of all topics in the order of their timestamps. Returns where to follow each topic.
     async fn print_stored(&self, topics: &BTreeSet<Name>) -> anyhow::Result<Vec<(Name, Position)>> {
-        let from = self.args.read.start();
-        let mut positions = topics.iter().map(|topic| (topic.clone(), from.clone())).collect();
-        if self.args.group.is_some() || from == Position::Start(Start::Latest) {
+        let SubscribeArgs { read, filter, group, .. } = self.args;
+        let query = || StoredQuery { read, replica: None, follows: true };
+        let mut positions =
+            pull::start::positions(self.client, topics.clone(), query(), filter, self.output).await?;
+        if group.is_some() || read.start() == Position::Start(Start::Latest) {
             return Ok(positions);
         }
         loop {
-            let query = StoredQuery { read: &self.args.read, replica: None, follows: true };
-            let mut stored = StoredMessages::open(self.client, positions, query, self.output).await?;
+            let mut stored = StoredMessages::open(self.client, positions, query(), self.output).await?;
             let printed = pull::print_stored(&mut stored, self.left.get(), &self.printer).await?;
             self.output.flush()?;
             self.count(printed);
@@ -210,6 +211,7 @@ impl Subscription<'_> {
     async fn print(&self, topic: &Name, consumer: &mut Consumer) -> anyhow::Result<()> {
         loop {
             let mut messages = consumer.next_chunk().await?;
+            messages.retain(|message| self.args.filter.matches(&message.record));
             messages.truncate(usize::try_from(self.left.get()).unwrap_or(usize::MAX));
             self.printer.print(topic, &messages)?;
             self.output.flush()?;
@@ -243,7 +245,7 @@ impl Subscription<'_> {
                 return Ok(());
             }
             let printed = self.printer.print(topic, std::slice::from_ref(&job.message));
-            let printed = printed.and_then(|()| self.output.flush());
+            let printed = printed.and_then(|_| self.output.flush());
             if printed.is_ok() {
                 self.count(1);
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures_util::future::join_all;
+use hcube_api::groups::GroupDescription;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, grouped, message_count};
 use hcube_client::{Client, Error, GroupConsumer, GroupMessage, Name};
@@ -21,6 +22,10 @@ use tokio::time::timeout;
 use crate::args::WorkArgs;
 use crate::subscribe::{group_error, long_running_client, report_new_group};
 
+mod stderr;
+
+use stderr::StderrCopy;
+
 /// Variable with the key of the message.
 const KEY: &str = "HCUBE_KEY";
 /// Prefix of the variables with its headers.
@@ -33,6 +38,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// How long a program's output is read after its end. It only lasts longer if a process in the background keeps it open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for stderr of a program that has succeeded, which has no line to record.
+const STDERR_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The program to run for each message.
 struct Program {
@@ -145,7 +152,7 @@ async fn work(
 ) -> (WorkSummary, anyhow::Result<()>) {
     let mut summary = WorkSummary::default();
     loop {
-        let worked = process_all(&mut consumer, program, shutdown, &mut summary, output).await;
+        let worked = process_all(client, &mut consumer, program, shutdown, &mut summary, output).await;
         if worked.is_err() {
             shutdown.send_modify(|shutdown| {
                 if *shutdown == Shutdown::No {
@@ -182,6 +189,7 @@ async fn consumer_for_retries(
 }
 
 async fn process_all(
+    client: &Client,
     consumer: &mut GroupConsumer,
     program: &Program,
     shutdown: &watch::Sender<Shutdown>,
@@ -203,7 +211,8 @@ async fn process_all(
             }
             Ok(WorkOutcome::Failed(reason)) => {
                 summary.failed += 1;
-                let (message, attempts) = (&job.message, consumer.group().attempts);
+                let message = &job.message;
+                let attempts = attempts(client, consumer.group(), job.attempt).await;
                 let is_dead = job.attempt >= attempts;
                 summary.dead += u64::from(is_dead);
                 let next = if is_dead { "; see `hcube group dead`" } else { "" };
@@ -211,7 +220,8 @@ async fn process_all(
                     "message {}:{} failed, attempt {} of {attempts}: {reason}{next}",
                     message.partition, message.offset, job.attempt
                 ));
-                job.retry();
+                // A group only keeps the reason of a rejected message.
+                if is_dead { job.reject(reason) } else { job.retry() }
             }
             Ok(WorkOutcome::Killed) => job.release(),
             Err(error) => {
@@ -222,6 +232,14 @@ async fn process_all(
     }
 }
 
+/// The number of attempts of the group. Before a message is given up, it is read again, because it may have been raised.
+async fn attempts(client: &Client, known: &GroupDescription, attempt: u16) -> u16 {
+    if attempt < known.attempts {
+        return known.attempts;
+    }
+    client.describe_group(&known.topic, &known.group).await.map_or(known.attempts, |group| group.attempts)
+}
+
 /// Runs the program for a message. Returns an error if it cannot run for any message.
 async fn process(
     program: &Program,
@@ -230,7 +248,7 @@ async fn process(
     mut shutdown: watch::Receiver<Shutdown>,
 ) -> io::Result<WorkOutcome> {
     let mut command = Command::new(&program.words[0]);
-    command.args(&program.words[1..]).stdin(Stdio::piped()).kill_on_drop(true);
+    command.args(&program.words[1..]).stdin(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     if program.shares_stdout {
         command.stdout(Stdio::piped());
     }
@@ -254,6 +272,7 @@ async fn process(
     let process_group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let stdin = child.stdin.take();
     let copy = child.stdout.take().map(|stdout| tokio::spawn(copy_lines(stdout)));
+    let stderr = StderrCopy::start(child.stderr.take().expect("stderr is piped"));
     let write = async {
         if let Some(mut stdin) = stdin {
             // The program need not read the value.
@@ -266,7 +285,12 @@ async fn process(
         if let Some(copy) = copy {
             let _still_open = timeout(OUTPUT_TIMEOUT, copy).await;
         }
-        Ok(if status.success() { WorkOutcome::Done } else { WorkOutcome::Failed(status.to_string()) })
+        let line = stderr.last_line(if status.success() { STDERR_TIMEOUT } else { OUTPUT_TIMEOUT }).await;
+        Ok(match line {
+            _ if status.success() => WorkOutcome::Done,
+            Some(line) => WorkOutcome::Failed(format!("{status}: {line}")),
+            None => WorkOutcome::Failed(status.to_string()),
+        })
     };
     tokio::select! {
         ended = end => ended,

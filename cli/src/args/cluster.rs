@@ -41,9 +41,24 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "R", value_parser = parse_replication)]
         replication: Option<u8>,
     },
-    /// Move all replicas away from a peer, so that it can be removed
+    /// List the connections of HTTP and Kafka clients
+    #[command(aliases = ["connections", "conns"])]
+    Clients(PeerChoice),
+    /// Show the settings with which the peers run, and where they differ
+    #[command(aliases = ["config", "options"])]
+    Settings(PeerChoice),
+    /// Print the metrics of one peer, as Prometheus reads them at /metrics
+    Metrics {
+        /// Label or number of the peer [default: the first one that responds]
+        #[arg(value_name = "LABEL")]
+        peer: Option<String>,
+    },
+    /// Move all replicas away from the peer with the highest label, so that the hypercube can shrink
+    ///
+    /// Labels have no gaps, so only the highest peer can be drained, and the next one after it. To take out another server, use
+    /// `hcube server leave` there.
     Drain {
-        /// Label or number of the peer [default: the highest vertex]
+        /// Label or number of the highest peer, as a check [default: the highest peer]
         #[arg(value_name = "LABEL")]
         peer: Option<String>,
         #[command(flatten)]
@@ -109,6 +124,14 @@ pub enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+}
+
+/// Selects one peer or all.
+#[derive(Debug, Clone, Args)]
+pub struct PeerChoice {
+    /// Label or number of the peer [default: all]
+    #[arg(value_name = "LABEL")]
+    pub peer: Option<String>,
 }
 
 /// Arguments of `hcube cluster status`.

@@ -17,14 +17,17 @@ pub enum GroupCommand {
     /// List consumer groups and how far they are behind
     #[command(visible_alias = "ls")]
     List {
-        /// Topic [default: all]
+        /// Topic, or the name of a group [default: all]
         topic: Option<Name>,
     },
+    /// Short for `hcube group list`, and with a group for `hcube group show`
+    #[command(hide = true)]
+    Lag(LagArgs),
     /// Show the settings of a group and its position in each partition
-    #[command(aliases = ["describe", "info"])]
+    #[command(aliases = ["describe", "info"], allow_missing_positional = true)]
     Show {
         #[command(flatten)]
-        group: AnyGroupName,
+        group: SoughtGroup,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -63,9 +66,10 @@ pub enum GroupCommand {
         kafka: bool,
     },
     /// List the messages that failed too often or were rejected
+    #[command(aliases = ["dlq", "dead-letters", "failed"], allow_missing_positional = true)]
     Dead {
         #[command(flatten)]
-        group: GroupName,
+        group: SoughtGroup,
     },
     /// Deliver dead messages again
     Retry {
@@ -100,6 +104,25 @@ pub struct AnyGroupName {
     /// Consumer group
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub group: String,
+}
+
+/// A consumer group of either kind, for commands that change nothing.
+#[derive(Debug, Clone, Args)]
+pub struct SoughtGroup {
+    /// Topic [default: the one that has this group]
+    pub topic: Option<Name>,
+    /// Consumer group
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub group: String,
+}
+
+/// Arguments of `hcube group lag`.
+#[derive(Debug, Clone, Args)]
+pub struct LagArgs {
+    /// Topic, or the name of a group [default: all]
+    pub topic: Option<Name>,
+    /// Consumer group [default: all]
+    pub group: Option<String>,
 }
 
 /// Settings of `hcube group create`.

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_cli_common::units::{parse_count, parse_duration};
 use hcube_core::access::TopicPattern;
+use hcube_core::record::Record;
 use hcube_core::topic::Name;
 
 use super::list::item;
@@ -33,12 +35,36 @@ pub struct PublishArgs {
     /// message for binary data and for each JSON document that spans several lines; otherwise lines]
     #[arg(long, value_enum, conflicts_with = "values", hide_possible_values = true)]
     pub format: Option<InputFormat>,
+    /// Short for --format csv
+    #[arg(long, alias = "tsv", hide = true, conflicts_with_all = ["values", "whole", "format", "key_delimiter"])]
+    csv: bool,
+    /// Short for --format json
+    #[arg(long, alias = "split", hide = true, conflicts_with_all = ["values", "whole", "format", "key_delimiter", "csv", "columns"])]
+    array: bool,
+    /// Names of the columns, for CSV whose first row has none; implies --format csv
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with_all = ["values", "whole", "key_delimiter"])]
+    pub columns: Vec<String>,
     /// Convert the text from this encoding, such as windows-1252 [default: UTF-8 or UTF-16; other bytes are kept]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub encoding: Option<&'static Encoding>,
     /// Key of messages that have none; messages with the same key go to the same partition, also with an empty one
     #[arg(short, long)]
     pub key: Option<String>,
+    /// Take the key from this column of CSV or field of JSON, such as id or customer.id; the value keeps it. Without --format,
+    /// arrays of JSON are split, and other text is CSV
+    #[arg(long, aliases = ["key-column", "key-from"], value_name = "NAME")]
+    pub key_field: Option<String>,
+    /// Each line is a key, this text, and the value, as with `kcat -K:`; \t is a tab, and \x1f any byte
+    #[arg(
+        short = 'K',
+        long,
+        alias = "key-separator",
+        value_name = "TEXT",
+        allow_hyphen_values = true,
+        conflicts_with_all = ["key_field", "whole"],
+        value_parser = parse_delimiter
+    )]
+    pub key_delimiter: Option<Bytes>,
     /// Header to add to every message; can be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
     pub headers: Vec<(String, String)>,
@@ -53,11 +79,33 @@ pub struct PublishArgs {
     pub timeout: std::time::Duration,
 }
 
+impl PublishArgs {
+    /// The format that the options select or imply.
+    ///
+    /// # Errors
+    /// If they contradict each other.
+    pub fn input_format(&self) -> anyhow::Result<Option<InputFormat>> {
+        let (implied, option, name) = match self {
+            Self { key_delimiter: Some(_), .. } => (InputFormat::Lines, "--key-delimiter", "lines"),
+            Self { array: true, .. } => (InputFormat::Json, "--array", "json"),
+            _ if self.csv || !self.columns.is_empty() => (InputFormat::Csv, "--columns", "csv"),
+            _ => return Ok(self.format),
+        };
+        anyhow::ensure!(
+            self.format.is_none_or(|format| format == implied),
+            "{option} only works with --format {name}; for keys in CSV and JSON, use --key-field NAME"
+        );
+        Ok(Some(implied))
+    }
+}
+
 const PUBLISH_EXAMPLES: &str = "\
 Examples:
   hcube publish orders hello                     the text \"hello\"
   hcube publish orders < orders.txt              each line is a message
   hcube publish orders --file orders.csv --format csv
+  hcube publish orders --file orders.csv --key-field customer
+  hcube publish orders -K: alice:hello           the key \"alice\"
   hcube publish photos --whole *.png             each file is a message
   hcube pull orders -o json | hcube publish copy";
 
@@ -132,6 +180,29 @@ impl ReadArgs {
     }
 }
 
+/// Which messages to print.
+#[derive(Debug, Clone, Default, Args)]
+pub struct FilterArgs {
+    /// Only messages with exactly this key; --limit and --from -N count these
+    #[arg(short, long)]
+    pub key: Option<String>,
+    /// Only messages whose value contains this text, in the same case and not as a pattern; also --grep
+    #[arg(long, aliases = ["grep", "search", "filter"], value_name = "TEXT")]
+    pub contains: Option<String>,
+}
+
+impl FilterArgs {
+    /// Whether some messages may be left out.
+    pub fn is_set(&self) -> bool {
+        self.key.is_some() || self.contains.is_some()
+    }
+
+    pub fn matches(&self, record: &Record) -> bool {
+        self.key.as_ref().is_none_or(|key| record.key.as_deref() == Some(key.as_bytes()))
+            && self.contains.as_ref().is_none_or(|text| String::from_utf8_lossy(&record.value).contains(text))
+    }
+}
+
 /// Arguments of `hcube pull`.
 #[derive(Debug, Clone, Args)]
 pub struct PullArgs {
@@ -140,6 +211,8 @@ pub struct PullArgs {
     pub topics: Vec<TopicPattern>,
     #[command(flatten)]
     pub read: ReadArgs,
+    #[command(flatten)]
+    pub filter: FilterArgs,
     /// Maximum time to wait for a message if there is none yet, at most 30s
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_wait)]
     pub wait: std::time::Duration,
@@ -156,6 +229,8 @@ pub struct SubscribeArgs {
     pub topics: Vec<TopicPattern>,
     #[command(flatten)]
     pub read: ReadArgs,
+    #[command(flatten)]
+    pub filter: FilterArgs,
     /// Wait for new messages; without this option the command ends after the last stored message
     #[arg(short, long, alias = "watch", conflicts_with = "until")]
     pub follow: bool,
@@ -167,7 +242,7 @@ pub struct SubscribeArgs {
         long,
         aliases = ["queue", "consumer", "durable"],
         value_name = "NAME",
-        conflicts_with_all = ["from", "last", "until", "partition"]
+        conflicts_with_all = ["from", "last", "until", "partition", "key", "contains"]
     )]
     pub group: Option<Name>,
     /// Print the next message of the group with its lease, or up to --limit messages, and acknowledge them later with
@@ -187,6 +262,30 @@ fn parse_header(text: &str) -> Result<(String, String), String> {
         ("", _) => Err(format!("{text:?} is not NAME=VALUE")),
         (name, value) => Ok((name.to_owned(), value.to_owned())),
     }
+}
+
+/// Accepts the escapes `\t`, `\\` and `\xNN`.
+fn parse_delimiter(text: &str) -> Result<Bytes, String> {
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let digit = |digit: &u8| char::from(*digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    while let [first, after @ ..] = rest {
+        let escape = match (first, after) {
+            (b'\\', [b't', after @ ..]) => Some((b'\t', after)),
+            (b'\\', [b'\\', after @ ..]) => Some((b'\\', after)),
+            (b'\\', [b'x', high, low, after @ ..]) => {
+                digit(high).zip(digit(low)).map(|(high, low)| (high << 4 | low, after))
+            }
+            (b'\\', [_, ..]) => None,
+            _ => Some((*first, after)),
+        };
+        let (byte, after) = escape.ok_or(r"unknown escape; use \t, \\ or a byte such as \x1f")?;
+        bytes.push(byte);
+        rest = after;
+    }
+    if bytes.is_empty() || bytes.contains(&b'\n') {
+        return Err(r"use text within a line, such as : or '\t'".to_owned());
+    }
+    Ok(bytes.into())
 }
 
 /// Accepts the names of the WHATWG Encoding Standard, also in forms such as `latin-1`, `CP1252` and `utf16`.
@@ -219,5 +318,17 @@ mod tests {
         }
         assert_eq!(parse_encoding("utf16"), Ok(encoding_rs::UTF_16LE));
         assert!(parse_encoding("latin").is_err());
+    }
+
+    #[test]
+    fn delimiters_have_escapes() {
+        for (text, bytes) in
+            [(":", ":"), (r"\t", "\t"), ("\t", "\t"), (r"→\x1f\\", "→\u{1f}\\"), (r"\", r"\")]
+        {
+            assert_eq!(parse_delimiter(text).unwrap(), bytes);
+        }
+        for wrong in ["", "\n", r"\n", r"\x1", r"\xzz"] {
+            assert!(parse_delimiter(wrong).is_err(), "{wrong}");
+        }
     }
 }

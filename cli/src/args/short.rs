@@ -1,11 +1,14 @@
 //! Short forms that users of `docker`, `nats`, `rpk` and `kubectl` try first.
 
-use clap::Subcommand;
-use hcube_core::topic::Name;
+use std::time::Duration;
 
-use super::cluster::{ClusterCommand, StatusArgs};
-use super::groups::{AnyGroupName, GroupCommand};
+use clap::Subcommand;
+use hcube_core::access::TopicPattern;
+
+use super::cluster::{ClusterCommand, PeerChoice, StatusArgs};
+use super::groups::{GroupCommand, LagArgs, SoughtGroup};
 use super::local::{DownArgs, LocalCommand, LogsArgs, UpArgs};
+use super::messages::{FilterArgs, PullArgs, ReadArgs};
 use super::{Command, TopicCommand};
 
 /// Commands that stand for a longer one. They are not listed in the help.
@@ -28,11 +31,30 @@ pub enum ShortCommand {
     Topics,
     /// Short for `hcube group list`, and with a group for `hcube group show`
     #[command(hide = true, alias = "groups")]
-    Lag {
-        /// Topic [default: all]
-        topic: Option<Name>,
-        /// Consumer group [default: all]
-        group: Option<Name>,
+    Lag(LagArgs),
+    /// Short for `hcube group dead`
+    #[command(hide = true, alias = "dlq", allow_missing_positional = true)]
+    Dead(SoughtGroup),
+    /// Short for `hcube cluster clients`
+    #[command(hide = true, alias = "connections")]
+    Clients(PeerChoice),
+    /// Short for `hcube cluster settings`
+    #[command(hide = true)]
+    Settings(PeerChoice),
+    /// Short for `hcube cluster metrics`
+    #[command(hide = true)]
+    Metrics {
+        /// Label or number of the peer [default: the first one that responds]
+        #[arg(value_name = "LABEL")]
+        peer: Option<String>,
+    },
+    /// Short for `hcube pull TOPIC --contains TEXT`
+    #[command(hide = true, alias = "find")]
+    Search {
+        /// Topic; a `*` at the end stands for any text
+        topic: TopicPattern,
+        /// Text in the value
+        text: String,
     },
 }
 
@@ -45,11 +67,18 @@ impl ShortCommand {
             Self::Logs(args) => Command::Local(LocalCommand::Logs(args)),
             Self::Status(args) => Command::Cluster(ClusterCommand::Status(args)),
             Self::Topics => Command::Topic(TopicCommand::List),
-            Self::Lag { topic: Some(topic), group: Some(group) } => Command::Group(GroupCommand::Show {
-                group: AnyGroupName { topic, group: group.into() },
-                kafka: false,
+            Self::Lag(args) => Command::Group(GroupCommand::Lag(args)),
+            Self::Dead(group) => Command::Group(GroupCommand::Dead { group }),
+            Self::Clients(choice) => Command::Cluster(ClusterCommand::Clients(choice)),
+            Self::Settings(choice) => Command::Cluster(ClusterCommand::Settings(choice)),
+            Self::Metrics { peer } => Command::Cluster(ClusterCommand::Metrics { peer }),
+            Self::Search { topic, text } => Command::Pull(PullArgs {
+                topics: vec![topic],
+                read: ReadArgs::default(),
+                filter: FilterArgs { key: None, contains: Some(text) },
+                wait: Duration::ZERO,
+                replica: None,
             }),
-            Self::Lag { topic, .. } => Command::Group(GroupCommand::List { topic }),
         }
     }
 }

@@ -10,9 +10,9 @@ use super::Finding;
 
 /// Concurrent requests.
 const CONCURRENCY: usize = 16;
-/// Age of the oldest message from which on a group without active consumers stands still. A consumer may be run now and then,
-/// or only once to try it.
-const STANDSTILL_SECONDS: u64 = 3600;
+/// Age of the oldest message above which a group without active consumers stands still. The alerts and the console have the
+/// same limit.
+const STANDSTILL_SECONDS: u64 = 600;
 
 pub async fn check(client: &Client) -> Vec<Finding> {
     match list(client).await {
@@ -42,7 +42,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
         // The command has the alias, which needs no quotes.
         let KafkaGroupDescription { topic, group: alias, lag, lag_seconds, .. } = group;
         let group = one_line(group.label());
-        if *lag_seconds < STANDSTILL_SECONDS {
+        if *lag_seconds <= STANDSTILL_SECONDS {
             idle.push(format!("{group} of {topic} ({} behind)", message_count(*lag)));
         } else {
             findings.push(Finding::problem(
@@ -56,7 +56,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
     }
     for GroupDescription { topic, group, lag, .. } in groups {
         let is_idle = lag.lag > 0 && lag.in_flight == 0;
-        if is_idle && lag.lag_seconds < STANDSTILL_SECONDS {
+        if is_idle && lag.lag_seconds <= STANDSTILL_SECONDS {
             idle.push(format!("{group} of {topic} ({} behind)", message_count(lag.lag)));
         } else if is_idle {
             findings.push(Finding::problem(
@@ -89,8 +89,13 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
 }
 
 fn standstill(topic: &Name, group: &str, lag: u64, lag_seconds: u64) -> String {
-    let (messages, hours) = (message_count(lag), counted(lag_seconds / 3600, "hour"));
-    format!("{group} of {topic} stands still: {messages} behind, the oldest from {hours} ago")
+    let messages = message_count(lag);
+    let age = if lag_seconds < 7200 {
+        counted(lag_seconds / 60, "minute")
+    } else {
+        counted(lag_seconds / 3600, "hour")
+    };
+    format!("{group} of {topic} stands still: {messages} behind, the oldest from {age} ago")
 }
 
 #[cfg(test)]
@@ -105,7 +110,7 @@ mod tests {
             let group = crate::group::tests::group(lag);
             judge(&[group], &[]).into_iter().map(|finding| finding.ok).collect::<Vec<_>>()
         };
-        let waiting = GroupLag { lag: 5, lag_seconds: 5000, ..GroupLag::default() };
+        let waiting = GroupLag { lag: 5, lag_seconds: 601, ..GroupLag::default() };
         assert_eq!(found(waiting), [false]);
         assert_eq!(found(GroupLag { in_flight: 1, ..waiting }), [true], "it has a consumer");
         assert_eq!(found(GroupLag { lag_seconds: 600, ..waiting }), [true], "a consumer may come");
@@ -120,5 +125,13 @@ mod tests {
         };
         assert!(!is_good(5, 5000, 0));
         assert!(is_good(5, 5000, 1) && is_good(5, 600, 0) && is_good(0, 0, 0));
+    }
+
+    #[test]
+    fn the_limit_is_that_of_the_alerts() {
+        let alerts = std::fs::read_to_string("../charts/hcube/files/alerts.yaml").unwrap();
+        for metric in ["hcube_group_lag_seconds", "hcube_kafka_group_lag_seconds"] {
+            assert!(alerts.contains(&format!("({metric}) > {STANDSTILL_SECONDS}\n")), "{metric}");
+        }
     }
 }

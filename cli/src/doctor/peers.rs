@@ -10,6 +10,7 @@ use hcube_cli_common::output::counted;
 use hcube_client::{Client, Error};
 
 use super::Finding;
+use crate::cluster::peer_at;
 
 /// Clocks may differ by this many seconds. Retention and the times of messages depend on them.
 const CLOCK_OFFSET_MAX: f64 = 5.0;
@@ -76,8 +77,12 @@ fn states(cluster: &Cluster, reports: &[MemberReport], stopped: &[String]) -> Op
     if silent.iter().all(|member| stopped.iter().any(|stopped| stopped == member.label.as_str())) {
         return None;
     }
-    let down = labels(silent.iter().map(|member| &member.label));
-    let text = format!("no response from {down} of {}", counted(cluster.peers.into(), "peer"));
+    let down: Vec<String> = silent.iter().map(|member| peer_at(member)).collect();
+    let text = format!(
+        "no response from {}; the hypercube has {}",
+        down.join(", "),
+        counted(cluster.peers.into(), "peer")
+    );
     if silent.iter().all(|member| member.state == MemberState::Up) {
         let addresses: Vec<&str> = silent.iter().map(|member| member.client_address.as_str()).collect();
         let advice = format!(
@@ -109,7 +114,7 @@ fn clocks(reports: &[MemberReport]) -> Finding {
         Some((&report.view.reported_by, metric(&report.metrics, "hcube_clock_offset_seconds")?))
     });
     let wrong = offsets.filter(|(_, offset)| offset.abs() > CLOCK_OFFSET_MAX);
-    let wrong: Vec<String> = wrong.map(|(label, offset)| format!("{label} by {offset:.0} s")).collect();
+    let wrong: Vec<String> = wrong.map(|(label, offset)| format!("peer {label} by {offset:.0} s")).collect();
     match wrong.as_slice() {
         [] => {
             let ahead =
@@ -172,8 +177,9 @@ fn slots(cluster: &Cluster) -> Finding {
     Finding::good("slots", format!("all {all} slots have a leader"))
 }
 
+/// A label alone, such as 10, would look like a number of peers.
 fn labels<'l>(labels: impl IntoIterator<Item = &'l Label>) -> String {
-    labels.into_iter().map(Label::as_str).collect::<Vec<_>>().join(" ")
+    labels.into_iter().map(|label| format!("peer {label}")).collect::<Vec<_>>().join(" and ")
 }
 
 /// The value of a metric without labels.
@@ -197,7 +203,7 @@ mod tests {
     #[test]
     fn silent_peers_are_reported_once() {
         let found = states(&cluster(), &[report(0, "")], &[]).unwrap();
-        assert!(!found.ok && found.detail.contains("from 1 "), "{found:?}");
+        assert!(!found.ok && found.detail.contains("peer 1 (127.0.0.1:8001)"), "{found:?}");
         assert!(states(&cluster(), &[report(0, "")], &["1".into()]).is_none());
         let unreachable = states(&cluster(), &[report(1, "")], &[]).unwrap();
         assert!(unreachable.next_step.unwrap().contains("127.0.0.1:8000"), "peer 0 is up");
@@ -209,7 +215,7 @@ mod tests {
         let bad = "hcube_disk_full 1\nhcube_clock_offset_seconds -61.4\n";
         let reports = [report(0, good), report(1, bad)];
         assert!(versions(&reports, "0").ok && !versions(&reports, "1").ok);
-        for (finding, value) in [(clocks(&reports), "1 by -61 s"), (disks(&reports), "full: 1")] {
+        for (finding, value) in [(clocks(&reports), "1 by -61 s"), (disks(&reports), "full: peer 1")] {
             assert!(!finding.ok && finding.detail.contains(value), "{finding:?}");
         }
         let ahead =

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde::de::IgnoredAny;
 
+use super::layout::Layout;
 use super::peek::{LINE_BYTES_MAX, Peek};
 
 /// A file is examined up to here, even if its first line is shorter.
@@ -44,10 +45,23 @@ pub enum Guess {
     Whole,
 }
 
+impl From<&Guess> for Layout {
+    fn from(guess: &Guess) -> Self {
+        match guess {
+            Guess::Lines(_) => Self::Lines,
+            Guess::JsonLines(_) => Self::JsonLines,
+            Guess::Messages => Self::Messages,
+            Guess::Documents => Self::Documents,
+            Guess::Whole => Self::Whole,
+        }
+    }
+}
+
 /// What the name of a file says about its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FileKind {
     Ndjson,
+    Json,
     Table,
     #[default]
     Other,
@@ -58,6 +72,7 @@ impl FileKind {
         let extension = path.extension().map(|extension| extension.to_string_lossy().to_ascii_lowercase());
         match extension.as_deref() {
             Some("ndjson" | "jsonl") => Self::Ndjson,
+            Some("json") => Self::Json,
             Some("csv" | "tsv") => Self::Table,
             _ => Self::Other,
         }
@@ -76,6 +91,19 @@ pub fn guess(source: &mut Peek, kind: FileKind, is_file: bool) -> anyhow::Result
         }
         has_more = source.read_line_ahead(LINE_BYTES_MAX)?;
     }
+}
+
+/// Decides about an input whose values must be objects: JSON or a table.
+pub fn with_fields(source: &mut Peek, kind: FileKind, is_file: bool) -> anyhow::Result<Layout> {
+    let guess = guess(source, FileKind::Other, is_file)?;
+    Ok(match (guess, source.beginning().trim_ascii_start().first(), kind) {
+        (Guess::Messages, ..) => Layout::Messages,
+        (.., FileKind::Table) => Layout::Table,
+        (Guess::Documents, ..) | (_, Some(b'['), _) => Layout::Elements,
+        (_, Some(b'{'), _) | (.., FileKind::Ndjson) => Layout::JsonLines,
+        (.., FileKind::Json) => Layout::Elements,
+        _ => Layout::Table,
+    })
 }
 
 /// Returns `None` if more lines are needed.
@@ -99,9 +127,8 @@ fn decide(beginning: &[u8], is_complete: bool, kind: FileKind) -> anyhow::Result
         (_, FileKind::Ndjson) => guess_ndjson(first)?,
         (b'{' | b'[', _) => guess_json(first),
         (_, FileKind::Table) => Guess::Lines(Some("to publish each row as a JSON object, use --format csv")),
-        _ if first.contains(&b'\r') && is_complete && !text.contains(&b'\n') => Guess::Lines(Some(
-            "it has the line ends of old Macs (CR), so it is one message; to publish each line, convert it with `tr '\\r' \
-             '\\n'`",
+        _ if first.eq_ignore_ascii_case(b"```json") => Guess::Lines(Some(
+            "each line is a message; to publish the JSON, remove the lines with ```, which belong to Markdown",
         )),
         _ => Guess::Lines(None),
     };

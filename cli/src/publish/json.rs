@@ -2,7 +2,8 @@
 
 use std::io::{self, BufRead as _};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use hcube_api::syntax::json_fault;
 use hcube_cli_common::output::grouped;
 use serde::de::IgnoredAny;
 
@@ -73,6 +74,17 @@ impl JsonReader {
                 (Place::Element(begin), Some(b',')) => {
                     self.source.consume(1);
                     self.place = Place::Comma(begin);
+                }
+                (Place::Comma(_), Some(b']')) => {
+                    bail!("line {line}: JSON allows no comma before `]`; remove the comma")
+                }
+                (Place::Document, Some(b',')) if self.splits_arrays => {
+                    bail!(
+                        "line {line}: a comma is outside of any array; remove it, or put all values into `[` and `]`"
+                    )
+                }
+                (Place::Element(_), Some(b'/' | b'#')) => {
+                    bail!("line {line}: JSON has no comments; remove the comment")
                 }
                 (Place::Element(_), Some(_)) => {
                     bail!("line {line}: a comma or `]` is missing before this value")
@@ -165,9 +177,7 @@ fn check(text: &[u8], line: u64) -> anyhow::Result<()> {
         bail!("line {line}: this JSON value is not UTF-8; use --encoding, such as --encoding windows-1252");
     }
     let at = line + (error.line() as u64).saturating_sub(1);
-    let reason = error.to_string();
-    let reason = reason.split(" at line ").next().context("a text has a beginning")?;
-    bail!("line {at}: invalid JSON: {reason}")
+    bail!("line {at}: invalid JSON: {}", json_fault(text, &error))
 }
 
 /// Finds the end of a JSON value. The value may be incomplete or invalid.

@@ -5,57 +5,17 @@ use std::io::{BufRead as _, Read};
 use anyhow::{Context as _, anyhow, bail};
 use hcube_api::Code;
 use hcube_api::messages::{ParsedMessage, PublishLimits, parse_lines};
+use hcube_api::syntax::json_fault;
 use hcube_cli_common::output::grouped;
 use hcube_core::limits;
 use hcube_core::record::Record;
+use serde::de::IgnoredAny;
 
-use super::guess::{Guess, is_pulled_message};
+use super::guess::is_pulled_message;
 use super::json::{JsonReader, JsonText};
+use super::layout::Layout;
 use super::peek::{LINE_BYTES_MAX, Peek};
 use super::table::TableReader;
-use crate::args::messages::InputFormat;
-
-/// How an input becomes messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Layout {
-    /// A value a line.
-    Lines,
-    /// A value a line, without empty lines.
-    JsonLines,
-    /// A JSON object with key, headers and value a line.
-    Messages,
-    /// A JSON document after the other.
-    Documents,
-    /// Like `Documents`, but the elements of arrays are separate.
-    Elements,
-    /// A row after the other.
-    Table,
-    /// One value.
-    Whole,
-}
-
-impl From<InputFormat> for Layout {
-    fn from(format: InputFormat) -> Self {
-        match format {
-            InputFormat::Lines => Self::Lines,
-            InputFormat::Ndjson => Self::Messages,
-            InputFormat::Json => Self::Elements,
-            InputFormat::Csv => Self::Table,
-        }
-    }
-}
-
-impl From<&Guess> for Layout {
-    fn from(guess: &Guess) -> Self {
-        match guess {
-            Guess::Lines(_) => Self::Lines,
-            Guess::JsonLines(_) => Self::JsonLines,
-            Guess::Messages => Self::Messages,
-            Guess::Documents => Self::Documents,
-            Guess::Whole => Self::Whole,
-        }
-    }
-}
 
 /// Reads one message after the other.
 pub struct MessageReader {
@@ -67,6 +27,8 @@ pub struct MessageReader {
     pub notices: Vec<String>,
     /// Whether all lines so far were UTF-8.
     is_utf8: bool,
+    /// Whether the name of the file promises JSON, and all lines so far were JSON.
+    pub expects_json: bool,
 }
 
 enum Records {
@@ -85,8 +47,13 @@ enum Records {
 }
 
 impl MessageReader {
-    /// `file_bytes` is the size of a file, which may be read ahead.
-    pub fn new(source: Peek, layout: Layout, file_bytes: Option<u64>) -> anyhow::Result<Self> {
+    /// `file_bytes` is the size of a file, which may be read ahead. `columns` names those of a table without names.
+    pub fn new(
+        source: Peek,
+        layout: Layout,
+        file_bytes: Option<u64>,
+        columns: &[String],
+    ) -> anyhow::Result<Self> {
         let json = |source, splits_arrays| Records::Json {
             reader: JsonReader::new(source, splits_arrays, LINE_BYTES_MAX),
             splits_arrays,
@@ -96,10 +63,12 @@ impl MessageReader {
             Layout::Lines | Layout::JsonLines | Layout::Messages => Records::Lines(source),
             Layout::Documents => json(source, false),
             Layout::Elements => json(source, true),
-            Layout::Table => Records::Table(TableReader::new(source, file_bytes.is_some())?),
+            Layout::Table => Records::Table(TableReader::new(source, file_bytes.is_some(), columns)?),
             Layout::Whole => Records::Whole { source: Some(source), bytes: file_bytes },
         };
-        Ok(Self { layout, records, line: 0, notices: Vec::new(), is_utf8: true })
+        let notices =
+            if let Records::Table(table) = &records { Vec::from_iter(table.notice()) } else { Vec::new() };
+        Ok(Self { layout, records, line: 0, notices, is_utf8: true, expects_json: false })
     }
 
     /// Returns the next message, or `None` at the end. Errors begin with the line.
@@ -114,7 +83,10 @@ impl MessageReader {
                 let Some(JsonText { line, text }) = reader.next()? else { return Ok(None) };
                 let are_messages = *are_messages.get_or_insert_with(|| {
                     let found = is_pulled_message(&text);
-                    self.notices.extend(json_notice(found, *splits_arrays).map(str::to_owned));
+                    let invalid = not_json(line, &text)
+                        .map(|fault| format!("{fault}; the document is published as it is"));
+                    self.notices
+                        .extend(invalid.or_else(|| json_notice(found, *splits_arrays).map(str::to_owned)));
                     found
                 });
                 if are_messages {
@@ -154,9 +126,35 @@ impl MessageReader {
                      as --encoding windows-1252"
                 ));
             }
+            if line == 1 && bytes.trim_ascii().contains(&b'\r') && self.is_utf8 {
+                self.expects_json = false;
+                self.notices.push(
+                    "line 1 contains line ends of old Macs (CR), and is one message; to publish each of its lines, convert \
+                     them with `tr '\\r' '\\n'`"
+                        .to_owned(),
+                );
+            }
+            if self.expects_json
+                && !bytes.trim_ascii().is_empty()
+                && let Some(fault) = not_json(line, &bytes)
+            {
+                self.expects_json = false;
+                self.notices.push(format!(
+                    "{fault}; each line is published as it is, although the file is named as JSON"
+                ));
+            }
             return Ok(Some(plain(line, bytes)));
         }
     }
+}
+
+/// Why a text that begins in this line is not JSON.
+fn not_json(line: u64, text: &[u8]) -> Option<String> {
+    let error = serde_json::from_slice::<IgnoredAny>(text).err()?;
+    let skipped =
+        text[..text.len() - text.trim_ascii_start().len()].iter().filter(|byte| **byte == b'\n').count();
+    let line = line + error.line().saturating_sub(1 + skipped) as u64;
+    Some(format!("line {line} is not JSON ({})", json_fault(text, &error)))
 }
 
 fn json_notice(are_messages: bool, splits_arrays: bool) -> Option<&'static str> {
@@ -180,6 +178,7 @@ fn parse_message(line: u64, json: &[u8]) -> anyhow::Result<ParsedMessage> {
     let parsed = parse_lines(json, limits).map_err(|problem| {
         let other = match problem.code {
             _ if json.trim_ascii_start().starts_with(b"[") => "; for an array, use --format json",
+            _ if json.trim_ascii().contains(&b'\r') => "",
             Code::InvalidArgument | Code::InvalidJson => {
                 "; to publish each line as it is, use --format lines"
             }

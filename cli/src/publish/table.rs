@@ -7,12 +7,14 @@ use anyhow::{Context as _, bail};
 use csv::{ByteRecord, Reader, ReaderBuilder};
 use serde::{Serialize, Serializer};
 
+use super::keys::names;
 use super::peek::{LINE_BYTES_MAX, Peek};
 
 /// Separators of fields, the most common one first.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Rows that decide about the separator.
 const SAMPLE_BYTES: usize = 64 << 10;
+const NO_NAMES: &str = "if that line is data, name the columns with --columns NAME,NAME";
 
 /// A row with its first line.
 pub struct TableRow {
@@ -24,8 +26,9 @@ pub struct TableRow {
 pub struct TableReader {
     reader: Reader<UniformLines>,
     separator: u8,
-    /// Line of the names.
-    header: u64,
+    /// Line of the names. `None` if the user has given them.
+    header: Option<u64>,
+    padding: Padding,
     names: Vec<String>,
     /// Lines before those that `reader` counts.
     skipped: u64,
@@ -33,8 +36,8 @@ pub struct TableReader {
 }
 
 impl TableReader {
-    /// Reads the names of the columns.
-    pub fn new(mut source: Peek, is_file: bool) -> anyhow::Result<Self> {
+    /// Reads the names of the columns, unless `columns` has them.
+    pub fn new(mut source: Peek, is_file: bool, columns: &[String]) -> anyhow::Result<Self> {
         if is_file {
             source.read_ahead(SAMPLE_BYTES)?;
         }
@@ -42,8 +45,8 @@ impl TableReader {
         while has_more && !source.is_complete() && rows(complete_rows(source.beginning()), b',').len() < 2 {
             has_more = source.read_line_ahead(LINE_BYTES_MAX)?;
         }
-        if source.beginning().starts_with(b"PK\x03\x04") {
-            bail!("this is a workbook or another ZIP file; save the sheet as CSV first");
+        if source.beginning().starts_with(b"```") {
+            bail!("line 1: ``` belongs to Markdown; remove such lines");
         }
         let (separator, skipped) = match declared_separator(source.beginning()) {
             Some((separator, bytes)) => {
@@ -53,39 +56,65 @@ impl TableReader {
             None if has_more && !source.is_complete() => (separator(complete_rows(source.beginning()))?, 0),
             None => (separator(source.beginning())?, 0),
         };
-        let source = UniformLines { source, left: 0, quotes: 0, follows_cr: false, has_ended: false };
+        let padding = Padding::of_first_row(source.beginning(), separator);
+        let spaces = padding.before.then_some(LeadingSpaces { separator, place: FieldPlace::Start });
+        let source = UniformLines { source, left: 0, quotes: 0, follows_cr: false, has_ended: false, spaces };
         let reader =
             ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).from_reader(source);
         let record = ByteRecord::new();
-        let mut table = Self { reader, separator, header: 0, names: Vec::new(), skipped, record };
-        if let Some(line) = table.read()? {
-            table.header = line;
-            table.names = table.names()?;
+        let mut table =
+            Self { reader, separator, header: None, padding, names: columns.to_vec(), skipped, record };
+        if columns.is_empty()
+            && let Some(line) = table.read()?
+        {
+            table.header = Some(line);
+            let names = table.record.iter().map(|name| anyhow::Ok(text(name, line)?.trim().to_owned()));
+            table.names = names.collect::<anyhow::Result<_>>()?;
+        }
+        let mut known = BTreeSet::new();
+        if let Some(name) = table.names.iter().find(|name| !name.is_empty() && !known.insert(*name)) {
+            let advice = if columns.is_empty() { format!(", or {NO_NAMES}") } else { String::new() };
+            bail!("{} has two columns with the name {name:?}; rename one of them{advice}", table.header());
         }
         Ok(table)
+    }
+
+    /// Says how the first row was understood, because a table without names would lose it.
+    pub fn notice(&self) -> Option<String> {
+        let spaces =
+            if self.padding == Padding::default() { "" } else { "; spaces around fields are removed" };
+        let line = self.header?;
+        Some(format!("line {line} names the columns {}{spaces}; {NO_NAMES}", names(self.names.iter())))
+    }
+
+    /// Where the names come from.
+    fn header(&self) -> String {
+        self.header.map_or_else(|| "--columns".to_owned(), |line| format!("line {line}"))
     }
 
     /// Returns the next row, or `None` at the end. Rows without any text are skipped.
     pub fn next(&mut self) -> anyhow::Result<Option<TableRow>> {
         let Some(line) = self.read()? else { return Ok(None) };
-        let (header, count, expected) = (self.header, self.record.len(), self.names.len());
+        let (count, expected) = (self.record.len(), self.names.len());
         let separator = char::from(self.separator);
         if count < expected || self.record.iter().skip(expected).any(|field| !field.is_empty()) {
+            let header = self.header();
             let fields = if count == 1 { "1 field".to_owned() } else { format!("{count} fields") };
             bail!(
-                "line {line} has {fields}, but line {header} names {expected} columns (separated by {separator:?}); check the \
+                "line {line} has {fields}, but {header} names {expected} columns (separated by {separator:?}); check the \
                  quotes, and remove titles above the names"
             );
         }
         let mut fields = Vec::with_capacity(expected);
         for (at, (name, field)) in self.names.iter().zip(&self.record).enumerate() {
             let field = text(field, line)?;
+            let field = if self.padding.after { field.trim_end_matches(' ') } else { field };
             if !name.is_empty() {
                 fields.push((name.as_str(), field));
             } else if !field.is_empty() {
-                let column = at + 1;
+                let (column, header) = (at + 1, self.header());
                 bail!(
-                    "line {line}: {field:?} is in column {column}, which has no name in line {header}; if that is a title, \
+                    "line {line}: {field:?} is in column {column}, which has no name in {header}; if that is a title, \
                      remove it"
                 );
             }
@@ -113,18 +142,6 @@ impl TableReader {
             if self.record.iter().any(|field| !field.trim_ascii().is_empty()) {
                 return Ok(Some(line));
             }
-        }
-    }
-
-    /// Returns the names in the current row.
-    fn names(&self) -> anyhow::Result<Vec<String>> {
-        let line = self.header;
-        let names = self.record.iter().map(|name| anyhow::Ok(text(name, line)?.trim().to_owned()));
-        let names: Vec<String> = names.collect::<anyhow::Result<_>>()?;
-        let mut known = BTreeSet::new();
-        match names.iter().find(|name| !name.is_empty() && !known.insert(*name)) {
-            Some(name) => bail!("line {line} has two columns with the name {name:?}; rename one of them"),
-            None => Ok(names),
         }
     }
 }
@@ -210,6 +227,59 @@ fn complete_rows(text: &[u8]) -> &[u8] {
     &text[..end]
 }
 
+/// Spaces beside the separators. They only belong to the layout if the first row has them too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Padding {
+    before: bool,
+    after: bool,
+}
+
+impl Padding {
+    fn of_first_row(text: &[u8], separator: u8) -> Self {
+        let (mut padding, mut is_quoted) = (Self::default(), false);
+        for pair in text.trim_ascii_start().windows(2) {
+            is_quoted ^= pair[0] == b'"';
+            if !is_quoted {
+                if b"\r\n".contains(&pair[0]) {
+                    break;
+                }
+                padding.before |= pair == [separator, b' '];
+                padding.after |= pair == [b' ', separator];
+            }
+        }
+        padding
+    }
+}
+
+/// Finds spaces at the beginning of fields. They are removed before the parser, which would not see a quote after them.
+struct LeadingSpaces {
+    separator: u8,
+    place: FieldPlace,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FieldPlace {
+    Start,
+    Plain,
+    Quoted,
+    /// After a quote that ends the quoted text, unless another one follows.
+    Closed,
+}
+
+impl LeadingSpaces {
+    /// Whether the next byte is such a space.
+    fn skips(&mut self, byte: u8) -> bool {
+        self.place = match (self.place, byte) {
+            (FieldPlace::Start, b' ') => return true,
+            (FieldPlace::Quoted, b'"') => FieldPlace::Closed,
+            (FieldPlace::Quoted, _) | (FieldPlace::Start | FieldPlace::Closed, b'"') => FieldPlace::Quoted,
+            _ if [self.separator, b'\r', b'\n'].contains(&byte) => FieldPlace::Start,
+            _ => FieldPlace::Plain,
+        };
+        false
+    }
+}
+
 /// Converts all line ends to `\n`, and limits the length of a row, because a missing quote would make it endless.
 struct UniformLines {
     source: Peek,
@@ -219,6 +289,7 @@ struct UniformLines {
     quotes: usize,
     follows_cr: bool,
     has_ended: bool,
+    spaces: Option<LeadingSpaces>,
 }
 
 impl Read for UniformLines {
@@ -236,7 +307,8 @@ impl Read for UniformLines {
             for at in 0..read {
                 let byte = buffer[at];
                 self.quotes += usize::from(byte == b'"');
-                if byte != b'\n' || !self.follows_cr {
+                let is_padding = self.spaces.as_mut().is_some_and(|spaces| spaces.skips(byte));
+                if !is_padding && (byte != b'\n' || !self.follows_cr) {
                     buffer[kept] = if byte == b'\r' { b'\n' } else { byte };
                     kept += 1;
                 }
@@ -257,7 +329,7 @@ mod tests {
 
     fn read(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
         let read = |is_slow: bool| {
-            let mut table = TableReader::new(Peek::new(source(text.as_bytes(), is_slow)), !is_slow)?;
+            let mut table = TableReader::new(Peek::new(source(text.as_bytes(), is_slow)), !is_slow, &[])?;
             let mut rows = Vec::new();
             while let Some(row) = table.next()? {
                 rows.push((row.line, String::from_utf8(row.json)?));
@@ -312,6 +384,7 @@ mod tests {
         for (text, cause) in [
             ("a,b\n1,2\n3\n", "line 3 "),
             ("a,b\n1,2\n\n3,4,5\n", "line 4 "),
+            ("```csv\na,b\n1,2\n```\n", "Markdown"),
             ("a,b,a\n1,2,3\n", "line 1 "),
             ("a,,b\n1,2,3\n", "line 2: "),
             ("a,b\n1,2\n3,\"4\n5,6\n", "line 3: "),
@@ -322,8 +395,32 @@ mod tests {
             let error = read(text).unwrap_err().to_string();
             assert!(error.contains(cause), "{text:?}: {error}");
         }
-        let mut table = TableReader::new(Peek::new(source(b"a,b\n1,2\ngr\xfcn,3\n", false)), true).unwrap();
+        let mut table =
+            TableReader::new(Peek::new(source(b"a,b\n1,2\ngr\xfcn,3\n", false)), true, &[]).unwrap();
         assert!(table.next().is_ok());
         assert!(table.next().err().unwrap().to_string().contains("--encoding"));
+    }
+
+    #[test]
+    fn spaces_are_removed_if_the_names_have_them() {
+        for (text, name) in [
+            ("id, name\n1, \"Alice, \"\"A\"\", B\"\n", r#"Alice, \"A\", B"#),
+            ("id, name\n1, \" Alice\"\n", " Alice"),
+            ("id | name\n1  | 5\" tall  \n", r#"5\" tall"#),
+            ("id,name\n1, Alice \n", " Alice "),
+        ] {
+            assert_eq!(read(text).unwrap(), [(2, format!(r#"{{"id":"1","name":"{name}"}}"#))], "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_names_are_reported_or_given() {
+        let open = |columns: &[String]| {
+            TableReader::new(Peek::new(source(b"1,Alice\n2,Bob\n", false)), true, columns)
+        };
+        assert!(open(&[]).unwrap().notice().unwrap().contains(r#""1", "Alice""#));
+        let first = open(&["id".into(), "name".into()]).unwrap().next().unwrap().unwrap();
+        assert_eq!((first.line, &first.json[..]), (1, &br#"{"id":"1","name":"Alice"}"#[..]));
+        assert!(open(&["id".into()]).unwrap().next().is_err() && open(&["id".into(), "id".into()]).is_err());
     }
 }
