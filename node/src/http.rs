@@ -27,6 +27,7 @@ mod subscribe;
 mod times;
 mod topics;
 mod upgrade;
+mod usage;
 
 use std::sync::Arc;
 

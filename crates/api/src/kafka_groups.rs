@@ -28,6 +28,9 @@ pub struct KafkaGroupDescription {
     pub name: Option<String>,
     /// Number of consumers in the group.
     pub members: u32,
+    /// The consumers that subscribe to this topic or have partitions of it. Missing if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consumers: Vec<KafkaConsumer>,
     /// Number of messages after the committed offsets. Partitions without one do not count.
     pub lag: u64,
     /// Approximate age of the oldest of these messages, in seconds.
@@ -48,7 +51,8 @@ impl KafkaGroupDescription {
         let lag_seconds = partitions.iter().filter_map(|partition| partition.lag_seconds).max();
         let lag_seconds = lag_seconds.unwrap_or_default();
         let without_commit = partitions.iter().filter_map(|partition| partition.without_commit).sum();
-        Self { topic, group, name: None, members, lag, lag_seconds, without_commit, partitions }
+        let consumers = Vec::new();
+        Self { topic, group, name: None, members, consumers, lag, lag_seconds, without_commit, partitions }
     }
 
     /// Like [`Self::new`], with any text as the name of the group.
@@ -72,6 +76,23 @@ impl KafkaGroupDescription {
     pub fn label(&self) -> &str {
         Some(self.group_id()).filter(|id| id.len() <= NAME_BYTES_MAX).unwrap_or(self.group.as_str())
     }
+}
+
+/// A member of a Kafka client's group.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct KafkaConsumer {
+    /// The ID of the member in its group.
+    pub member_id: String,
+    /// Its `client.id`.
+    pub client_id: String,
+    /// Its `group.instance.id`, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_id: Option<String>,
+    /// Its address.
+    pub host: String,
+    /// The partitions of the topic that are assigned to it.
+    pub partitions: Vec<u16>,
 }
 
 /// Progress of a Kafka client's group in a partition.

@@ -25,5 +25,6 @@ mod query;
 pub mod stream;
 pub mod topics;
 mod unicode;
+pub mod usage;
 
 pub use error::{Code, Problem};

@@ -9,6 +9,8 @@ pub const TOPICS: &str = "/v1/topics";
 pub const TOPIC: &str = "/v1/topics/{topic}";
 /// Messages of a topic: publish, pull, subscribe.
 pub const MESSAGES: &str = "/v1/topics/{topic}/messages";
+/// Bytes of the partitions of a topic.
+pub const TOPIC_SIZE: &str = "/v1/topics/{topic}/size";
 /// Deletes messages of a topic.
 pub const PURGE: &str = "/v1/topics/{topic}/purge";
 /// Publish stream.
@@ -25,6 +27,8 @@ pub const GROUP: &str = "/v1/topics/{topic}/groups/{group}";
 pub const GROUP_PULL: &str = "/v1/topics/{topic}/groups/{group}/pull";
 /// Acknowledges messages.
 pub const GROUP_ACKS: &str = "/v1/topics/{topic}/groups/{group}/acks";
+/// Messages that a group has delivered and not finished.
+pub const GROUP_DELIVERIES: &str = "/v1/topics/{topic}/groups/{group}/deliveries";
 /// Messages that a group has given up.
 pub const GROUP_DEAD: &str = "/v1/topics/{topic}/groups/{group}/dead";
 /// Delivers dead messages again.
@@ -45,6 +49,8 @@ pub const KAFKA_COMMITS: &str = "/v1/kafka-commits";
 pub const KAFKA_COMMIT: &str = "/v1/topics/{topic}/kafka-commits";
 /// Members, slots and edges of the hypercube. On the administration port: its settings.
 pub const CLUSTER: &str = "/v1/cluster";
+/// Disks of the members.
+pub const DISKS: &str = "/v1/cluster/disks";
 /// Replica moves that another number of peers or replicas would cause.
 pub const PLAN: &str = "/v1/cluster/plan";
 /// Route from this peer to the leader of a partition.

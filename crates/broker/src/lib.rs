@@ -141,6 +141,8 @@ pub enum Event {
         /// Whether the disk has no space for more records.
         full: bool,
     },
+    /// The space of the disk. The peer only reports it.
+    DiskSpace(request::DiskSpace),
     /// Result of an [`Action::Fetch`]; `None` if it failed.
     Fetched { shard: ShardId, token: u64, entries: Option<Vec<Bytes>> },
     /// Result of an [`Action::Read`].

@@ -48,6 +48,7 @@ use hcube_core::meta::{Change, MemberAddresses, Meta};
 use hcube_core::rng::Rng;
 
 use crate::command::{PartitionId, is_publish};
+use crate::request::DiskSpace;
 use crate::{Action, Config, Event, Frame, Now};
 
 use calls::{Call, CallId, Calls, Origin};
@@ -115,6 +116,7 @@ pub struct Peer {
     /// The last [`SlotReplica::state_id`] in use.
     last_state_id: u64,
     disk_full: bool,
+    disk_space: Option<DiskSpace>,
     /// Bytes of publishes that this peer still accepts from leaders while its disk is full.
     full_disk_bytes_left: u64,
     /// When the commit indexes were last sent without entries.
@@ -167,6 +169,7 @@ impl Peer {
                 self.flushes.request(pressure);
                 self.start_next_flush();
             }
+            Event::DiskSpace(space) => self.disk_space = Some(space),
             Event::Fetched { shard, token, entries } => self.shards.fetched(shard, token, entries),
             Event::ReadDone { token, result } => {
                 if let Some(result) = self.search_read(token, result) {

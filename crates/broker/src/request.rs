@@ -23,7 +23,7 @@ use crate::recovery::MetadataStatus;
 use crate::slot::{PublisherRegistration, TimeSpan};
 
 pub use error::Error;
-pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take};
+pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
 pub use topic::{TopicInfo, TopicRef};
 
 /// Where a pull starts.
@@ -195,6 +195,17 @@ pub enum Request {
         is_read: bool,
         body: Bytes,
     },
+    /// Returns the state of a node's disk. Send it only from [`hcube_core::feature::USAGE_REPORTS`] on.
+    NodeDisk {
+        node: NodeId,
+    },
+    /// Returns the first [`OpenRun`]s of a consumer group in a partition. Send it only from
+    /// [`hcube_core::feature::USAGE_REPORTS`] on.
+    OpenRuns {
+        topic: TopicRef,
+        partition: u16,
+        group: ConsumerGroupId,
+    },
 }
 
 /// Which peer can handle a request.
@@ -263,6 +274,8 @@ impl Request {
             // Outcomes count for one lease only, and a repeated `Take` gets the same records.
             Self::Consume(_) => idempotent_write("consume"),
             Self::DescribeGroup { .. } => read("describe-group", Route::Leader),
+            Self::OpenRuns { .. } => read("open-runs", Route::Leader),
+            Self::NodeDisk { node } => read("node-disk", Route::Node(*node)),
             Self::Coordinate { is_read: true, .. } => read("kafka-group", Route::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
             Self::NodeGroups { node } => read("node-groups", Route::Node(*node)),
@@ -294,6 +307,7 @@ impl Request {
             | Self::FindTopic { .. }
             | Self::Change(_)
             | Self::NodeStatus { .. }
+            | Self::NodeDisk { .. }
             | Self::MetadataStatus { .. }
             | Self::ForceMetadata { .. }
             | Self::ChangeAccess(_)
@@ -305,6 +319,7 @@ impl Request {
             | Self::DeleteRecords { topic, partition, .. }
             | Self::Describe { topic, partition }
             | Self::TimeIndex { topic, partition, .. }
+            | Self::OpenRuns { topic, partition, .. }
             | Self::Coordinate { topic, partition, .. }
             | Self::Consume(Consume { topic, partition, .. })
             | Self::DescribeGroup { topic, partition, .. } => {
@@ -397,6 +412,24 @@ pub struct SlotStatus {
     pub last: (u64, u64),
 }
 
+/// The space of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSpace {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+}
+
+/// State of a node's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskStatus {
+    /// `None` until the node has measured it.
+    pub space: Option<DiskSpace>,
+    /// Size of the records in the node's replicas that are not deleted.
+    pub record_bytes: u64,
+    /// Whether the node refuses records.
+    pub is_full: bool,
+}
+
 /// Response to a successful [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
@@ -463,6 +496,9 @@ pub enum Answer {
     TimeIndex(Vec<TimeSpan>),
     /// The response of a coordinator.
     Coordinated(Bytes),
+    NodeDisk(DiskStatus),
+    /// In the order of their offsets.
+    OpenRuns(Vec<OpenRun>),
 }
 
 impl Answer {

@@ -29,6 +29,8 @@ pub const TIME_INDEX: u32 = 3;
 pub const TOPIC_UPDATES: u32 = 3;
 /// Peers forward requests to the coordinators of Kafka's groups, whose entries have version 2.
 pub const KAFKA_COORDINATOR: u32 = 3;
+/// Peers request the space of each other's disks, and the unfinished records of consumer groups.
+pub const USAGE_REPORTS: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -42,6 +42,10 @@ pub trait Disk: Clone + fmt::Debug + Send + Sync + 'static {
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
     /// Free space in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// Used and free space in bytes, if the disk can report it. Space that is reserved for other users does not count.
+    fn total_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Whether an operation failed because the disk is full, or the user's quota used up. There may be space later.

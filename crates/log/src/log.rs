@@ -196,6 +196,12 @@ impl<D: Disk> Log<D> {
         self.intact_shards().filter(|(_, shard)| pins(shard)).map(|(id, _)| id).collect()
     }
 
+    /// The disk with the files of the log.
+    #[must_use]
+    pub fn disk(&self) -> &D {
+        &self.disk
+    }
+
     /// A reader that can be used on any thread.
     #[must_use]
     pub fn reader(&self) -> LogReader<D> {

@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hcube_broker::Event;
+use hcube_broker::request::DiskSpace;
 use hcube_consensus::Write;
 use hcube_core::ids::ShardId;
 use hcube_log::disk::Disk;
@@ -29,6 +30,8 @@ const IDLE_AFTER: Duration = Duration::from_millis(50);
 const DELETE_RECYCLED_AFTER: Duration = Duration::from_secs(30);
 /// Interval of checking the disk and reporting its state.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval of reporting the free space.
+const SPACE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The log is write-heavy if it grows by at least this many bytes per second.
 const WRITE_HEAVY_BYTES_PER_S: f64 = (5 << 20) as f64;
@@ -91,6 +94,7 @@ pub(super) struct LogThread<D: Disk> {
     last_write: Instant,
     /// The last report to the core said that the disk is full.
     reported_full: bool,
+    next_space_report: Instant,
 }
 
 impl<D: Disk> LogThread<D> {
@@ -121,6 +125,7 @@ impl<D: Disk> LogThread<D> {
             last_check_bytes,
             last_write: last_check,
             reported_full: false,
+            next_space_report: last_check,
         }
     }
 
@@ -280,6 +285,20 @@ impl<D: Disk> LogThread<D> {
         let stats = self.log.stats();
         self.throttle.set_disabled(full || stats.sealed_segments >= UNTHROTTLED_SEGMENTS);
         self.metrics.update_log(&stats);
+        self.report_space(now);
+    }
+
+    fn report_space(&mut self, now: Instant) {
+        if now < self.next_space_report {
+            return;
+        }
+        self.next_space_report = now + SPACE_INTERVAL;
+        let disk = self.log.disk();
+        if let Some(total_bytes) = disk.total_bytes()
+            && let Ok(free_bytes) = disk.free_bytes()
+        {
+            self.core.event(Event::DiskSpace(DiskSpace { free_bytes, total_bytes }));
+        }
     }
 }
 

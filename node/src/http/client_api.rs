@@ -18,6 +18,7 @@ use super::context::{ConnectionContext, MatchedEndpoint, RequestContext, bearer}
 use super::error::ServeError;
 use super::record::RequestRecord;
 use super::response;
+use super::usage;
 use super::{
     AppState, cluster, console, groups, kafka_groups, origin, publish, publish_stream, publishers, pull,
     topics,
@@ -185,6 +186,7 @@ async fn dispatch(
             let body = context.json_body(body).await?;
             topics::alter(broker, context.name(), &body.bytes).await
         }
+        Operation::MeasureTopic => usage::topic_size(broker, context.name()).await,
         Operation::PurgeTopic => {
             let body = context.json_body(body).await?;
             topics::purge(broker, context.name(), &body.bytes).await
@@ -206,6 +208,7 @@ async fn dispatch(
         Operation::ListGroups => groups::list(broker, context.name()).await,
         Operation::DescribeGroup => groups::describe(broker, &context.names).await,
         Operation::DeleteGroup => groups::delete(broker, &context.names).await,
+        Operation::ListDeliveries => usage::deliveries(broker, &context.names).await,
         Operation::ListDead => groups::list_dead(broker, &context.names).await,
         Operation::PutGroup
         | Operation::PullGroup
@@ -239,6 +242,7 @@ async fn dispatch(
         Operation::DescribeCluster => {
             cluster::describe(context.service, broker, context.parts.uri.query()).await
         }
+        Operation::ListDisks => Ok(usage::disks(broker).await),
         Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).await,
         Operation::FindRoute => cluster::route(broker, context.name(), context.parts.uri.query()).await,
         Operation::CheckAccess => check_access(broker, context.parts.uri.query()),

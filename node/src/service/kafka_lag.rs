@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::groups::ResetGroup;
-use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupPartition};
+use hcube_api::kafka_groups::{KafkaConsumer, KafkaGroupDescription, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
-use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef};
+use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
 use hcube_coordinator::topics::named;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::{Meta, Topic};
@@ -39,6 +39,7 @@ pub(crate) struct GroupInTopic {
     topic: Arc<Topic>,
     name: String,
     members: u32,
+    consumers: Vec<KafkaConsumer>,
     /// With their positions and consumers.
     partitions: Vec<KafkaGroupPartition>,
     /// The path to the coordinator.
@@ -154,13 +155,20 @@ pub(crate) async fn update_metrics(service: Arc<Service>) {
 /// The topics in which a group has offsets, consumers or subscribers.
 fn in_topics(meta: &Meta, name: &str, group: &GroupView) -> Vec<GroupInTopic> {
     let mut used: BTreeMap<TopicId, BTreeMap<u16, KafkaGroupPartition>> = BTreeMap::new();
+    let mut consumers: BTreeMap<TopicId, Vec<KafkaConsumer>> = BTreeMap::new();
     for member in &group.members {
+        let mut own: BTreeMap<TopicId, Vec<u16>> = BTreeMap::new();
         for topic in named(meta, &member.subscription.names) {
             used.entry(topic.id).or_default();
+            own.entry(topic.id).or_default();
         }
         for (topic, partition) in &member.assigned {
             let consumer = format!("{}@{}", member.info.client, member.info.host);
             used.entry(*topic).or_default().entry(*partition).or_default().consumer = Some(consumer);
+            own.entry(*topic).or_default().push(*partition);
+        }
+        for (topic, partitions) in own {
+            consumers.entry(topic).or_default().push(consumer_of(member, partitions));
         }
     }
     for (topic, partition, offset) in &group.offsets {
@@ -171,9 +179,20 @@ fn in_topics(meta: &Meta, name: &str, group: &GroupView) -> Vec<GroupInTopic> {
         let topic = Arc::clone(meta.topic_by_id(topic)?);
         let partitions =
             (0..topic.partitions).map(|partition| used.remove(&partition).unwrap_or_default()).collect();
-        Some(GroupInTopic { topic, name: name.to_owned(), members, partitions, path: Vec::new() })
+        let consumers = consumers.remove(&topic.id).unwrap_or_default();
+        Some(GroupInTopic { topic, name: name.to_owned(), members, consumers, partitions, path: Vec::new() })
     };
     used.into_iter().filter_map(in_topic).collect()
+}
+
+fn consumer_of(member: &MemberView, partitions: Vec<u16>) -> KafkaConsumer {
+    let mut consumer = KafkaConsumer::default();
+    consumer.member_id.clone_from(&member.id);
+    consumer.client_id.clone_from(&member.info.client);
+    consumer.instance_id.clone_from(&member.info.instance);
+    consumer.host.clone_from(&member.info.host);
+    consumer.partitions = partitions;
+    consumer
 }
 
 impl GroupInTopic {
@@ -262,6 +281,9 @@ impl GroupInTopic {
             Some(lag)
         });
         let partitions = partitions.collect::<Option<_>>()?;
-        Some(KafkaGroupDescription::named(self.topic.name.clone(), self.name, self.members, partitions))
+        let mut group =
+            KafkaGroupDescription::named(self.topic.name.clone(), self.name, self.members, partitions);
+        group.consumers = self.consumers;
+        Some(group)
     }
 }

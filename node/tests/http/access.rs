@@ -40,11 +40,12 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::RemovePublisher
         | Op::DescribeCluster
         | Op::PlanCluster
+        | Op::ListDisks
         | Op::ListKafkaGroups
         | Op::ListKafkaCommits
         | Op::ExchangeToken
         | Op::CheckAccess => Required::Identity,
-        Op::DescribeTopic | Op::FindRoute => Required::AnyRight,
+        Op::DescribeTopic | Op::MeasureTopic | Op::FindRoute => Required::AnyRight,
         Op::Publish => Required::Publish,
         Op::Pull
         | Op::ListGroups
@@ -53,6 +54,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DeleteGroup
         | Op::PullGroup
         | Op::AcknowledgeGroup
+        | Op::ListDeliveries
         | Op::ListDead
         | Op::RetryDead
         | Op::DiscardDead

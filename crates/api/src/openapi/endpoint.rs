@@ -25,6 +25,8 @@ pub enum Operation {
     DescribeTopic,
     /// `PATCH /v1/topics/{topic}`
     AlterTopic,
+    /// `GET /v1/topics/{topic}/size`
+    MeasureTopic,
     /// `POST /v1/topics/{topic}/purge`
     PurgeTopic,
     /// `DELETE /v1/topics/{topic}`
@@ -51,6 +53,8 @@ pub enum Operation {
     PullGroup,
     /// `POST /v1/topics/{topic}/groups/{group}/acks`
     AcknowledgeGroup,
+    /// `GET /v1/topics/{topic}/groups/{group}/deliveries`
+    ListDeliveries,
     /// `GET /v1/topics/{topic}/groups/{group}/dead`
     ListDead,
     /// `POST /v1/topics/{topic}/groups/{group}/dead/retry`
@@ -75,6 +79,8 @@ pub enum Operation {
     DescribeCluster,
     /// `GET /v1/cluster/route/{topic}`
     FindRoute,
+    /// `GET /v1/cluster/disks`
+    ListDisks,
     /// `GET /v1/cluster/plan`
     PlanCluster,
     /// `GET /v1/access` on the client port

@@ -18,6 +18,7 @@ use crate::json::NameSchema;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
 use crate::publishers::{Publisher, RegisterPublisher};
 use crate::topics::{NewTopic, PurgeTopic, TopicDetails, TopicList, TopicPatch};
+use crate::usage::{DiskList, TopicSize};
 use crate::{media, paths};
 
 /// Every endpoint of both ports.
@@ -177,6 +178,12 @@ fn topics() -> Vec<Endpoint> {
         },
         Endpoint {
             parameters: vec![in_topic()],
+            responses: vec![json_response(200, "The bytes of each partition.", of::<TopicSize>())],
+            problems: problems(&[&named, &[Code::NotReady]]),
+            ..row(Operation::MeasureTopic, Method::GET, paths::TOPIC_SIZE, "Measure a topic")
+        },
+        Endpoint {
+            parameters: vec![in_topic()],
             request: json_body(of::<PurgeTopic>(), true),
             responses: vec![json_response(
                 200,
@@ -291,6 +298,11 @@ fn cluster() -> Vec<Endpoint> {
                 paths::PLAN,
                 "Preview replica moves for another number of peers or replicas",
             )
+        },
+        Endpoint {
+            responses: vec![json_response(200, "The disks of the members that respond.", of::<DiskList>())],
+            problems: vec![Code::NotReady],
+            ..row(Operation::ListDisks, Method::GET, paths::DISKS, "List the disks of the peers")
         },
     ]
 }

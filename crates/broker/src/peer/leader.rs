@@ -76,6 +76,7 @@ impl Peer {
             Request::NodeStatus { node } if *node == self.node => {
                 Some(Answer::NodeStatus(self.slot_statuses()))
             }
+            Request::NodeDisk { node } if *node == self.node => Some(Answer::NodeDisk(self.disk_status())),
             Request::NodeGroups { node } if *node == self.node => {
                 Some(Answer::NodeGroups(self.group_summaries()))
             }
@@ -149,6 +150,7 @@ impl Peer {
             Request::FindTopic { .. }
             | Request::Describe { .. }
             | Request::DescribeGroup { .. }
+            | Request::OpenRuns { .. }
             | Request::TimeIndex { .. }
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
@@ -164,6 +166,7 @@ impl Peer {
             | Request::NodeStatus { .. }
             | Request::MetadataStatus { .. }
             | Request::NodeGroups { .. }
+            | Request::NodeDisk { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }
     }
@@ -310,6 +313,11 @@ impl Peer {
                 self.check_exists(topic, *partition)?;
                 self.check_group(topic.id, *consumer_group)?;
                 Ok(self.describe_group((shard, (topic.id, *partition), *consumer_group), *dead_from))
+            }
+            Request::OpenRuns { topic, partition, group } => {
+                self.check_exists(topic, *partition)?;
+                self.check_group(topic.id, *group)?;
+                Ok(Answer::OpenRuns(self.open_runs((shard, (topic.id, *partition), *group))))
             }
             Request::TimeIndex { topic, partition, .. } => {
                 self.check_exists(topic, *partition)?;

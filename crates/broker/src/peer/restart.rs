@@ -107,6 +107,7 @@ impl Peer {
             reported: BTreeMap::new(),
             conf_changed: BTreeSet::new(),
             disk_full: false,
+            disk_space: None,
             commit_broadcast_ms: 0,
             clocks: Clocks::new(now),
             rng,

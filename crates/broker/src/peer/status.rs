@@ -10,7 +10,7 @@ use hcube_core::meta::{Meta, Placement};
 
 use super::Peer;
 use super::replica::SlotReplica;
-use crate::request::{ReplicaStatus, SlotStatus};
+use crate::request::{DiskStatus, ReplicaStatus, SlotStatus};
 
 /// Status of a peer.
 #[derive(Debug, Clone)]
@@ -96,7 +96,7 @@ impl Peer {
             links: self.links.keys().copied().collect(),
             calls: self.calls.len(),
             polls_shared: self.coalescer.shared,
-            disk_full: self.disk_full || self.staging.values().any(|staging| staging.is_full),
+            disk_full: self.lacks_space(),
             clock_offset_ms: self.clock_offset_ms(),
             slots_ahead_ms: self.slots_ahead_ms(),
             restoring: self.staging.keys().copied().collect(),
@@ -113,6 +113,16 @@ impl Peer {
             removed: self.is_removed(),
             leads: self.shards.ids().filter(|shard| self.leads(*shard)).count(),
         }
+    }
+
+    fn lacks_space(&self) -> bool {
+        self.disk_full || self.staging.values().any(|staging| staging.is_full)
+    }
+
+    pub(super) fn disk_status(&self) -> DiskStatus {
+        let partitions = self.slots.values().flat_map(|replica| replica.slot.partitions());
+        let record_bytes = partitions.map(|(_, state)| state.remaining_bytes()).sum();
+        DiskStatus { space: self.disk_space, record_bytes, is_full: self.lacks_space() }
     }
 
     fn arriving(&self) -> BTreeMap<ShardId, Vec<NodeId>> {

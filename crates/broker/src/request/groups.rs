@@ -96,3 +96,16 @@ pub struct DeadRun {
     pub end: u64,
     pub dead: Dead,
 }
+
+/// Records that a consumer group has handed out and not finished: a consumer has them, or they have failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenRun {
+    pub first: u64,
+    /// Exclusive.
+    pub end: u64,
+    pub is_leased: bool,
+    /// Number of earlier failures.
+    pub failures: u16,
+    /// Time until the lease or the delay of the next attempt ends, in milliseconds.
+    pub remaining_ms: u64,
+}

@@ -133,6 +133,12 @@ impl Disk for RealDisk {
         let stat = rustix::fs::statvfs(&self.dir.root)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
+
+    fn total_bytes(&self) -> Option<u64> {
+        let stat = rustix::fs::statvfs(&self.dir.root).ok()?;
+        let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
+        Some(blocks.saturating_mul(stat.f_frsize))
+    }
 }
 
 impl File for fs::File {

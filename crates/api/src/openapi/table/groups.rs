@@ -12,6 +12,7 @@ use crate::groups::{
     DeadMessages, GroupAcks, GroupAcksResponse, GroupDescription, GroupList, GroupMessages, PullGroup,
     PutGroup, ResetGroup, SelectDead,
 };
+use crate::usage::DeliveryList;
 use crate::{media, paths};
 
 const NAMED: [Code; 3] = [Code::InvalidName, Code::UnknownTopic, Code::UnknownGroup];
@@ -92,6 +93,19 @@ pub(super) fn rows() -> Vec<Endpoint> {
             responses: vec![json_response(200, "The outcomes are stored.", of::<GroupAcksResponse>())],
             problems: problems(&[&NAMED, &CHANGE, &BODY, &ROUTING]),
             ..row(Operation::AcknowledgeGroup, Method::POST, paths::GROUP_ACKS, "Acknowledge messages")
+        },
+        Endpoint {
+            description: "In an ordered group, the first of them blocks its partition. Below feature level 3, the response is \
+                `not-ready`.",
+            parameters: group(),
+            responses: vec![json_response(200, "The oldest open deliveries.", of::<DeliveryList>())],
+            problems: problems(&[&NAMED, &ROUTING]),
+            ..row(
+                Operation::ListDeliveries,
+                Method::GET,
+                paths::GROUP_DELIVERIES,
+                "List the messages that are in flight or wait for a retry",
+            )
         },
         Endpoint {
             parameters: group(),

@@ -6,11 +6,13 @@ use hcube_core::ids::ConsumerGroupId;
 
 use super::super::Peer;
 use super::GroupKey;
-use crate::request::{Answer, DeadRun, GroupPosition, GroupSummary};
+use crate::request::{Answer, DeadRun, GroupPosition, GroupSummary, OpenRun};
 use crate::slot::PartitionState;
 
 /// Limit of the dead runs in one response.
 const DEAD_RUNS_MAX: usize = 1_000;
+/// Limit of the open runs in one response.
+const OPEN_RUNS_MAX: usize = 20;
 /// Limit of the groups that one peer reports.
 const SUMMARIES_MAX: usize = 1_000;
 
@@ -25,6 +27,29 @@ impl Peer {
             runs.map(|(run, dead)| DeadRun { first: run.start, end: run.end, dead: dead.clone() }).collect()
         });
         Answer::Group { position, dead: dead.unwrap_or_default() }
+    }
+
+    /// The first leased or failed runs of a consumer group, in a partition that this peer leads.
+    pub(in crate::peer) fn open_runs(&self, key: GroupKey) -> Vec<OpenRun> {
+        let Some(progress) = self.progress(key) else { return Vec::new() };
+        let timers = self.group_queues.get(&key).map(|queue| &queue.timers);
+        let open = |run: std::ops::Range<u64>, is_leased, failures, end_ms: Option<u64>| {
+            let remaining_ms = end_ms.unwrap_or_default().saturating_sub(self.now.mono_ms);
+            OpenRun { first: run.start, end: run.end, is_leased, failures, remaining_ms }
+        };
+        let leased = progress.leased().iter().map(|(run, lease)| {
+            let end_ms = timers.and_then(|timers| timers.expires_ms(lease.lease, run.start));
+            open(run, true, lease.failures, end_ms)
+        });
+        let failed = progress.returned().iter().filter(|(_, returned)| returned.failures > 0);
+        let failed = failed.map(|(run, returned)| {
+            let end_ms = timers.and_then(|timers| timers.due_ms(run.start));
+            open(run, false, returned.failures, end_ms)
+        });
+        let mut runs: Vec<OpenRun> = leased.take(OPEN_RUNS_MAX).chain(failed.take(OPEN_RUNS_MAX)).collect();
+        runs.sort_unstable_by_key(|run| run.first);
+        runs.truncate(OPEN_RUNS_MAX);
+        runs
     }
 
     /// The consumer groups in the partitions that this peer leads. If there are too many, those with the largest lag.

@@ -43,6 +43,17 @@ impl Timers {
         self.delays.get(&first).is_none_or(|due_ms| *due_ms <= now_ms)
     }
 
+    /// When the returned run may be handed out, if it is delayed.
+    pub fn due_ms(&self, first: u64) -> Option<u64> {
+        self.delays.get(&first).copied()
+    }
+
+    /// When the lease of this record ends.
+    pub fn expires_ms(&self, lease: u64, offset: u64) -> Option<u64> {
+        let (_, timer) = self.leases.range((lease, 0)..=(lease, offset)).next_back()?;
+        Some(timer.expires_ms)
+    }
+
     /// Starts and ends timers after the changes were applied.
     pub fn update(
         &mut self,

@@ -1,0 +1,108 @@
+//! Reports what is in use at the moment: bytes of partitions, disks of peers, and unfinished messages of groups.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerDisk, TopicSize};
+use hcube_api::{Code, Problem};
+use hcube_broker::request::OpenRun;
+use hcube_broker::{Answer, Request};
+use hcube_core::feature;
+use hcube_core::topic::Name;
+use http::StatusCode;
+use serde::Serialize;
+
+use super::body::Response;
+use super::response;
+use crate::service::broker::{BrokerClient, topic_ref};
+use crate::service::caller::TopicAccess;
+use crate::service::error::{RequestKind, unexpected_answer};
+use crate::service::groups::GroupClient;
+use crate::service::member_status::MemberStates;
+use crate::service::reader::partitions::CONCURRENCY;
+
+/// How long a size waits for the leader of each partition, in milliseconds. After that, it is null.
+const SIZE_TIMEOUT_MS: u32 = 2_000;
+
+/// `GET /v1/topics/{topic}/size`
+pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
+    let topic = &broker.topic(name, TopicAccess::Describe).await?;
+    let measure = |partition| async move {
+        let request = Request::Describe { topic: topic_ref(topic), partition };
+        match broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer {
+            Answer::Partition { bytes, .. } => Some(bytes),
+            _ => None,
+        }
+    };
+    let mut size = TopicSize::default();
+    size.partition_bytes =
+        stream::iter((0..topic.partitions).map(measure)).buffered(CONCURRENCY).collect().await;
+    Ok(respond(broker, &size))
+}
+
+/// `GET /v1/cluster/disks`
+pub(super) async fn disks(broker: &BrokerClient) -> Response {
+    let view = broker.view();
+    let states = MemberStates::new(&view);
+    let has_reports = view.meta.feature_level >= feature::USAGE_REPORTS;
+    let members = view.meta.members.keys().copied();
+    let nodes = members
+        .filter(|node| *node == view.status.node || (has_reports && states.is_up(*node) != Some(false)));
+    let select = |answer| if let Answer::NodeDisk(disk) = answer { Some(disk) } else { None };
+    let reports = broker.request_each(nodes.collect(), |node| Request::NodeDisk { node }, select).await;
+    let mut list = DiskList::default();
+    for member in states.members() {
+        let Some(Some(report)) = reports.get(&member.node) else { continue };
+        let mut disk = PeerDisk::new(view.label(member.vertex));
+        disk.message_bytes = report.record_bytes;
+        disk.free_bytes = report.space.map(|space| space.free_bytes);
+        disk.total_bytes = report.space.map(|space| space.total_bytes);
+        disk.full = report.is_full;
+        list.disks.push(disk);
+    }
+    respond(broker, &list)
+}
+
+/// `GET /v1/topics/{topic}/groups/{group}/deliveries`
+pub(super) async fn deliveries(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
+    let list = |client: Arc<GroupClient>| async move {
+        let (level, needed) = (broker.handle.meta().feature_level, feature::USAGE_REPORTS);
+        if level < needed {
+            let detail = format!(
+                "this needs feature level {needed}, but the hypercube has {level}; finish its upgrade"
+            );
+            return Err(Problem::new(Code::NotReady, detail));
+        }
+        let partitions = (0..client.topic.partitions).map(|partition| in_partition(&client, partition));
+        let partitions: Vec<_> = partitions.collect();
+        let mut list = DeliveryList::default();
+        list.deliveries = stream::iter(partitions).buffered(CONCURRENCY).try_concat().await?;
+        Ok(respond(broker, &list))
+    };
+    GroupClient::with(broker, &names[0], &names[1], false, list).await
+}
+
+async fn in_partition(client: &GroupClient, partition: u16) -> Result<Vec<OpenDelivery>, Problem> {
+    let delivery = |run: OpenRun| {
+        let mut delivery = OpenDelivery::default();
+        delivery.partition = partition;
+        delivery.offset = run.first;
+        delivery.count = run.end - run.first;
+        delivery.in_flight = run.is_leased;
+        delivery.failures = run.failures;
+        delivery.remaining_ms = run.remaining_ms;
+        delivery
+    };
+    let request = Request::OpenRuns { topic: topic_ref(&client.topic), partition, group: client.group.id };
+    match client.broker.request(request).await?.answer {
+        Answer::OpenRuns(runs) => Ok(runs.into_iter().map(delivery).collect()),
+        other => Err(unexpected_answer(&other)),
+    }
+}
+
+fn respond(broker: &BrokerClient, body: &impl Serialize) -> Response {
+    let view = broker.view();
+    let mut response = response::json(StatusCode::OK, body);
+    response::set_path(&mut response, &[view.status.vertex], view.dimension);
+    response
+}
