@@ -48,8 +48,8 @@ export async function request(path, options = {}) {
     // Relative to the page, so that the console also works behind a proxy with a path of its own.
     response = await fetch(path.startsWith("/") ? `..${path}` : path, { ...options, headers, signal, cache: "no-store" });
   } catch (error) {
-    if (options.signal?.aborted) throw error;
-    throw new ApiError("unreachable", "this peer does not respond");
+    if (signal.aborted && signal.reason?.name !== "TimeoutError") throw error;
+    throw new ApiError("unreachable", options.method ? "this peer does not respond, so it is unknown whether the change was made" : "this peer does not respond");
   }
   if (response.ok) {
     access.isTokenMissing = false;
@@ -67,22 +67,21 @@ export async function request(path, options = {}) {
 
 /**
  * @param {string} path
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal} [signal] ends the request before its timeout
  * @returns {Promise<any>}
  */
 export async function get(path, signal) {
-  return (await request(path, { signal })).json();
+  return (await request(path, { signal: signal && AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) })).json();
 }
 
 /**
- * Sends JSON with a method that changes something.
+ * Sends a request that changes something.
+ * @param {string} method
  * @param {string} path
- * @param {unknown} body
- * @returns {Promise<any>}
+ * @param {unknown} [body] sent as JSON
  */
-export async function post(path, body) {
-  const headers = { "content-type": "application/json" };
-  return (await request(path, { method: "POST", headers, body: JSON.stringify(body) })).json();
+export async function send(method, path, body) {
+  await request(path, body === undefined ? { method } : { method, headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
 }
 
 /**
@@ -92,6 +91,16 @@ export async function post(path, body) {
  */
 export function topicPath(topic, rest = "") {
   return `/v1/topics/${encodeURIComponent(topic)}${rest}`;
+}
+
+/**
+ * The path that reads messages, with the times of Kafka's producers.
+ * @param {string} topic
+ * @param {Record<string, string | number | null>} query `null` is left out
+ */
+export function messagesPath(topic, query) {
+  const pairs = Object.entries({ ...query, producer_time: true }).filter(([, value]) => value !== null);
+  return topicPath(topic, `/messages?${new URLSearchParams(pairs.map(([name, value]) => [name, String(value)]))}`);
 }
 
 /**

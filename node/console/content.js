@@ -1,5 +1,7 @@
 // The content of messages as people can read it: text, JSON laid out, or bytes.
 
+import { hasNullValue } from "./headers.js";
+
 /** @typedef {import("./types.d.ts").Message} Message */
 /** @typedef {{ kind: "key" | "string" | "number" | "word" | "sign", text: string }} Token */
 
@@ -8,6 +10,8 @@ const LAYOUT_LENGTH_MAX = 200_000;
 /** Longer JSON is not parsed for its line in a list, which shows the first characters of other text. */
 const PREVIEW_JSON_MAX = 4000;
 const PREVIEW_LENGTH = 300;
+/** Characters of base64 that are shown of a key or header: 192 bytes. */
+const BYTES_BASE64_MAX = 256;
 /** Characters without a shape of their own, and those that change the direction of the text around them. */
 const INVISIBLE = /[\u0000-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/g;
 
@@ -34,8 +38,25 @@ export function visible(text, isBlock = false) {
  * @param {Message} message
  */
 export function keyText({ key, key_base64: base64 }) {
-  if (base64 !== undefined) return `0x${hex(decodeBase64(base64).slice(0, 16))}`;
+  if (base64 !== undefined) return bytesText(base64);
   return key === undefined ? null : visible(key);
+}
+
+/**
+ * The first bytes of a key or header that is no text: `0xfffe`.
+ * @param {string} base64
+ */
+export function bytesText(base64) {
+  return `0x${hex(decodeBase64(base64.slice(0, BYTES_BASE64_MAX)), "")}${base64.length > BYTES_BASE64_MAX ? " ..." : ""}`;
+}
+
+/**
+ * Key and value of a message as a short text.
+ * @param {Message} message
+ */
+export function oneLine(message) {
+  const value = hasNullValue(message) ? "null" : preview(message).map(({ text }) => text).join("") || "empty";
+  return `${keyText(message) ?? ""}  ${value}`.trim().slice(0, PREVIEW_LENGTH);
 }
 
 /**
@@ -53,9 +74,9 @@ export function preview({ value = "", value_base64: base64 }) {
   });
 }
 
-/** @param {Uint8Array} bytes */
-function hex(bytes) {
-  return [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+/** @param {Uint8Array} bytes @param {string} [separator] */
+export function hex(bytes, separator = " ") {
+  return [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(separator);
 }
 
 /**

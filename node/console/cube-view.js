@@ -1,14 +1,16 @@
 // The view of the hypercube: is it well, who leads, what moves, and what another number of peers would change.
 
 import { coloured, cubePicture } from "./cube.js";
-import { cluster, hypercubeProblems, metrics } from "./data.js";
+import { cluster, disks } from "./data.js";
 import { h } from "./dom.js";
-import { counted } from "./format.js";
-import { leadership, summary } from "./health.js";
+import { bytes, counted } from "./format.js";
+import { isLocal, leadership, summary } from "./health.js";
 import { form, vertexOf } from "./layout.js";
 import { matrixPicture } from "./matrix.js";
-import { command, empty, failure } from "./parts.js";
+import { diskUse, overview } from "./overview.js";
+import { command, empty, loading } from "./parts.js";
 import { plan, planControl, planScene } from "./plan.js";
+import { gaps, problems } from "./problems.js";
 import { redraw } from "./redraw.js";
 
 /** @typedef {import("./types.d.ts").Cluster} Cluster */
@@ -126,7 +128,7 @@ function slotText(state, label) {
     const leader = pointed.leader ?? (leadership(state, pointed) === "unknown" ? "not known here" : "none");
     return `Slot ${pointed.slot}: leader ${leader}, replicas on ${pointed.replicas.join(", ")}`;
   }
-  if (label) return `Dark: peer ${label} leads. Light: it has a replica.`;
+  if (label) return [h("span", { class: "swatch own" }), `Peer ${label} leads. `, h("span", { class: "swatch copy" }), "It has a replica."];
   return "Topics share these replicated logs. Point at one to see its peers.";
 }
 
@@ -140,24 +142,27 @@ function peerPanel(state, vertex) {
   const { leads = 0, holds = 0, isKnown = true } = leaders(state).get(member.label) ?? {};
   const names = { up: "up", down: "down", unknown: `not known: peer ${state.reported_by} has no link to it`, joining: "joining: receives its first replicas", leaving: "leaving: its replicas move away" };
   const neighbours = state.edges.filter((edge) => edge.includes(member.label)).map(([a, b]) => (a === member.label ? b : a));
-  const isLocal = /^127\./.test(member.client_address);
+  const disk = member.state === "down" ? undefined : disks.current?.find(({ label }) => label === member.label);
+  // Only the highest peer can leave, and the others must be enough for all replicas.
+  const canLeave = member.state === "up" && vertex === state.members.length - 1 && state.members.length > state.replication;
   return h("section", { class: "panel" },
     h("h2", {}, "Peer ", h("span", { class: "digits" }, coloured(member.label, 0, "span"))),
     h("dl", {},
       h("dt", {}, "State"), h("dd", { class: member.state }, names[member.state]),
       h("dt", {}, "Leads"), h("dd", {}, `${counted(leads, "slot")}${isKnown ? "" : ", or more"}`),
       h("dt", {}, "Holds"), h("dd", {}, `replicas of ${counted(holds, "slot")}`),
+      h("dt", {}, "Disk"), h("dd", {}, diskUse(disk)),
+      disk && [h("dt", {}, "Messages"), h("dd", {}, bytes(disk.message_bytes))],
       h("dt", {}, "Neighbours"), h("dd", {}, neighbours.map((label, index) => [index > 0 && " ", h("a", { class: "mono", href: `#/peers/${label}` }, label)])),
       h("dt", {}, "Address"), h("dd", { class: "mono" }, member.client_address),
       member.zone !== "" && [h("dt", {}, "Zone"), h("dd", {}, member.zone)]),
-    member.state === "down" && isLocal && command(`hcube local start ${member.label}`),
-    member.state === "up" && command(`hcube cluster drain ${member.label}`),
-    h("a", { href: "#/" }, "Show all peers"));
+    member.state === "down" && isLocal(member) && [h("p", { class: "hint" }, "This starts it again:"), command(`hcube local start ${member.label}`)],
+    canLeave && [h("p", { class: "hint" }, "This moves its replicas to the other peers, so that it can be removed:"), command(`hcube cluster drain ${member.label}`)],
+    h("a", { href: "#/peers" }, "List all peers"));
 }
 
 export default {
   title: () => "Hypercube",
-  polls: [metrics],
 
   /** @param {import("./router.js").Route} route */
   open({ parts: [view, argument] }) {
@@ -172,14 +177,16 @@ export default {
 
   draw() {
     const state = cluster.value;
-    if (!state) return cluster.error ? failure(cluster.error) : h("p", { class: "loading" }, "Asking the peer ...");
-    const { level, title, detail } = summary(state, hypercubeProblems());
+    if (!state) return loading(cluster, "Asking the peer ...");
+    const silent = { level: "unknown", title: "The state is unknown", detail: `Peer ${state.reported_by}, which serves this page, does not respond.` };
+    const { level, title, detail } = cluster.isStale ? silent : summary(state, problems(), gaps());
     const scene = (plan.value && planScene(state, plan.value)) ?? clusterScene(state, { selected, slot: pointed });
     return h("div", { class: "cube-view" },
       h("header", { class: `state ${level}` },
         h("span", { class: "light", "aria-hidden": "true" }),
         h("div", { role: "status" }, h("h1", {}, title), h("p", {}, detail)),
         (level === "bad" || level === "warning") && h("a", { class: "button", href: "#/problems" }, "What to do")),
+      overview(state),
       h("div", { class: "columns" },
         h("div", { class: "picture" }, picture(scene),
           form(scene.dimension) !== "matrix" && h("p", { class: "hint" }, "Neighbours differ in one digit, which has the colour of their edge.")),
@@ -189,4 +196,3 @@ export default {
           slotQuilt(state))));
   },
 };
-

@@ -1,6 +1,8 @@
 // Draws up to 64 peers: as a cube, or as a cube whose corners are cubes.
 
+import { placeCaptions } from "./captions.js";
 import { h } from "./dom.js";
+import { counted } from "./format.js";
 import { INNER_DIGITS, digitBetween, form, frame, labelOf, middle, place } from "./layout.js";
 
 /** @typedef {import("./dom.js").Description} Description */
@@ -66,13 +68,31 @@ export function cubePicture(scene) {
   const { dimension, peers } = scene;
   const view = projection(dimension);
   const isNested = form(dimension) === "cubes";
+  const captions = isNested ? [] : captionsOf(scene);
   return h("svg", { class: `cube ${isNested ? "nested" : ""}`, viewBox: `0 0 ${view.width} ${view.height}`, role: "group", "aria-label": scene.title,
     style: { "max-width": `${Math.round(view.width * SCALE_MAX)}px` } },
     isNested && ribbons(scene, view),
     edges(scene, view),
     scene.flows.map((flow) => flowPath(flow, view)),
     scene.route ?? [],
-    peers.map((peer) => peerNode(peer, scene, view)));
+    peers.map((peer, index) => peerNode(peer, scene, view, captions[index])));
+}
+
+/** The last result of `captionsOf`, and the shape that it belongs to. @type {{ shape: string, captions: Point[] }} */
+let placed = { shape: "", captions: [] };
+
+/**
+ * The places of the captions, relative to their peers.
+ * @param {Pick<Scene, "dimension"> & { peers: { vertex: number }[], edges: { a: number, b: number }[] }} scene
+ */
+export function captionsOf({ dimension, peers, edges: all }) {
+  const shape = `${dimension} ${peers.map(({ vertex }) => vertex)} ${all.length}`;
+  if (shape !== placed.shape) {
+    const view = projection(dimension);
+    const points = peers.map(({ vertex }) => ({ ...view.at(vertex), isUpper: (vertex & 2) !== 0 }));
+    placed = { shape, captions: placeCaptions(points, all.map(({ a, b }) => [view.at(a), view.at(b)]), view) };
+  }
+  return placed.captions;
 }
 
 /**
@@ -144,22 +164,21 @@ export function arc(from, to, bend = 0.16) {
  */
 function flowPath({ from, to, slots }, view) {
   return h("path", { key: `flow ${from} ${to}`, class: "flow", d: arc(view.at(from), view.at(to)), "stroke-width": Math.min(2 + slots / 2, 7) },
-    h("title", {}, `${slots} replicas are copied`));
+    h("title", {}, `Copying ${counted(slots, "replica")}`));
 }
 
 /**
  * @param {ScenePeer} peer
  * @param {Scene} scene
  * @param {ReturnType<typeof projection>} view
+ * @param {Point | undefined} captionAt
  */
-function peerNode({ vertex, state, caption, load, mark }, { dimension, selected }, view) {
+function peerNode({ vertex, state, caption, load, mark }, { dimension, selected }, view, captionAt) {
   const { x, y } = view.at(vertex);
   const label = labelOf(vertex, dimension);
   const isNested = form(dimension) === "cubes";
   const shown = isNested ? label.slice(-INNER_DIGITS) : label;
   const { radius } = view;
-  // Captions of upper peers stand above them, where no edge begins.
-  const isUpper = (vertex & 2) !== 0;
   return h("a", {
     key: `peer ${vertex}`,
     href: selected === vertex ? "#/" : `#/peers/${label}`,
@@ -169,6 +188,6 @@ function peerNode({ vertex, state, caption, load, mark }, { dimension, selected 
     h("circle", { class: "ground", r: radius }),
     h("circle", { class: "disc", r: radius, style: { "--load": String(load) } }),
     h("text", { class: "label", y: radius * 0.2 }, coloured(shown)),
-    !isNested && h("text", { class: "caption", y: isUpper ? -radius - 10 : radius + 20 }, caption),
+    captionAt && h("text", { class: "caption", x: captionAt.x, y: captionAt.y + 5 }, caption),
     h("title", {}, `${label} ${caption || state}`));
 }

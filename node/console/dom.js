@@ -116,7 +116,7 @@ function update(element, { tag, props, children }) {
  */
 function set(element, name, value, before) {
   if (name === "key" || name === "mounted") return;
-  if (name === "checked" || (name === "value" && element.localName !== "option")) {
+  if (name === "checked" || (name === "value" && !["option", "progress"].includes(element.localName))) {
     if (element[name] !== value) element[name] = value ?? "";
   } else if (name === "style") {
     for (const property in before) if (!value || !(property in value)) element.style.removeProperty(property);

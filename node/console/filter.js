@@ -1,92 +1,123 @@
-// Filters of messages. All terms must match: `alaska !test key:quake mag>=4.5`.
+// Filters of messages: which ones match, and how the filter was understood.
+
+import { compareNumbers, fits, isNumber } from "./compare.js";
+import { Fields } from "./fields.js";
+import { parseFilter } from "./filter-syntax.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
-/** @typedef {(message: Message, json: () => unknown) => boolean} Term */
+/** @typedef {import("./filter-syntax.js").Term} Term */
+/** @typedef {import("./fields.js").Origin} Origin */
 
-const COMPARISONS = /** @type {Record<string, (order: number) => boolean>} */ ({
-  "=": (order) => order === 0,
-  "!=": (order) => order !== 0,
-  "<": (order) => order < 0,
-  "<=": (order) => order <= 0,
-  ">": (order) => order > 0,
-  ">=": (order) => order >= 0,
-});
+/** Messages in which a missing field is looked for at other depths. */
+const SUGGESTIONS_MAX = 100;
+
+/** @type {Record<string, (order: number) => boolean>} */
+const ORDERS = { "<": (order) => order < 0, "<=": (order) => order <= 0, ">": (order) => order > 0, ">=": (order) => order >= 0 };
+/** The words for each sign, and for its negation. */
+const VERBS = { ":": ["contains", "does not contain"], "=": ["is", "is not"], "<": ["<", "is not <"], "<=": ["≤", "is not ≤"], ">": [">", "is not >"], ">=": ["≥", "is not ≥"] };
+
+/** A term, and where the messages so far had its name. */
+class Condition {
+  /** @type {Set<Origin>} */
+  origins = new Set();
+  /** Messages that were tested. */
+  tested = 0;
+  /** A nested field that has the name. @type {string | undefined} */
+  suggestion;
+
+  /** @param {Term} term */
+  constructor(term) {
+    const { value, isQuoted, sign } = term;
+    this.term = term;
+    this.isNumeric = !isQuoted && isNumber(value);
+    const parts = isQuoted ? [value] : value.split("*");
+    this.exactParts = sign === ":" ? ["", ...parts, ""] : parts;
+    this.parts = this.exactParts.map((part) => part.toLowerCase());
+  }
+
+  /** @param {Fields} fields */
+  matches(fields) {
+    this.tested += 1;
+    return this.#holds(fields) !== this.term.isNegated;
+  }
+
+  /** @param {Fields} fields */
+  #holds(fields) {
+    const { name, source } = this.term;
+    if (name === null) return fields.texts.some((text) => fits(text, this.parts));
+    const found = fields.find(name);
+    for (const { origin } of found) this.origins.add(origin);
+    if (found.length > 0) return found.some(({ origin, text }) => this.#compare(text, origin));
+    if (this.origins.size === 0 && this.tested <= SUGGESTIONS_MAX) this.suggestion ??= fields.pathTo(name);
+    // Without such a field, the term may be a piece of text.
+    const typed = source.toLowerCase().replace(/!==?|<>|≠/, "=");
+    const isInText = fields.texts.some((text) => (this.term.sign === ":" ? text.includes(typed) : containsWhole(text, typed)));
+    if (isInText) this.origins.add("text");
+    return isInText;
+  }
+
+  /** @param {string} text @param {Origin} origin */
+  #compare(text, origin) {
+    const { sign, value } = this.term;
+    const lower = text.toLowerCase();
+    if (sign === ":") return fits(lower, this.parts);
+    if (sign === "=") {
+      if (origin === "key") return fits(text, this.exactParts);
+      // With a leading zero, digits are a code and no number.
+      const areNumbers = this.isNumeric && isNumber(text) && ![text, value].some((one) => /^0\d/.test(one));
+      return areNumbers ? compareNumbers(text, value) === 0 : fits(lower, this.parts);
+    }
+    if (this.isNumeric) return isNumber(text) && ORDERS[sign](compareNumbers(text, value));
+    const wanted = value.toLowerCase();
+    return lower !== "null" && ORDERS[sign](lower === wanted ? 0 : lower < wanted ? -1 : 1);
+  }
+
+  /** The term in words, with a warning if no message had its field. */
+  explain() {
+    const { name, sign, value, isNegated, isQuoted } = this.term;
+    const isKey = name?.toLowerCase() === "key" && !this.origins.has("field");
+    const shown = this.isNumeric && sign !== ":" && !(isKey && sign === "=") ? value : `“${value}”`;
+    const wanted = !isQuoted && value.includes("*") && !(sign in ORDERS) ? `${shown} (* is any text)` : shown;
+    const verb = VERBS[sign][Number(isNegated)];
+    if (name === null) return { text: `${verb} ${wanted}`, isMissing: false, warning: "" };
+    const kinds = /** @type {const} */ (["field", "header", "text"]).filter((origin) => this.origins.has(origin));
+    const subject = isKey ? "key" : `${kinds.join(" or ")} ${name}`.trim();
+    const isMissing = this.tested > 0 && this.origins.size === 0;
+    const lack = isKey ? "No searched message has a key." : `No searched message has a field or header “${name}”.`;
+    const warning = isMissing ? `${lack}${this.suggestion ? ` Try ${this.suggestion}.` : ""}` : "";
+    return { text: `${subject} ${verb} ${wanted}`, isMissing, warning };
+  }
+}
 
 /**
- * Makes a function that says whether a message matches. An empty filter matches everything.
+ * Whether a text contains a part that no letter or digit continues.
  * @param {string} text
- * @returns {(message: Message) => boolean}
+ * @param {string} part
  */
-export function compile(text) {
-  const words = text.match(/"[^"]*"|\S+/g) ?? [];
-  const terms = words.map(term);
-  return (message) => {
-    /** @type {unknown} */
-    let parsed;
-    const json = () => (parsed === undefined ? (parsed = parseValue(message)) : parsed);
-    return terms.every((matches) => matches(message, json));
+function containsWhole(text, part) {
+  for (let at = text.indexOf(part); at >= 0; at = text.indexOf(part, at + 1)) {
+    if (!/[\p{L}\p{N}]/u.test((text[at - 1] ?? "") + (text[at + part.length] ?? ""))) return true;
+  }
+  return false;
+}
+
+export class Filter {
+  /** @param {string} text an empty one matches everything */
+  constructor(text) {
+    this.text = text;
+    this.alternatives = parseFilter(text).map((terms) => terms.map((term) => new Condition(term)));
+  }
+
+  /** @param {Message} message */
+  matches = (message) => {
+    if (this.alternatives.length === 0) return true;
+    const fields = new Fields(message);
+    // Every term sees every message, so that each can say whether its field exists.
+    return this.alternatives.map((conditions) => conditions.map((one) => one.matches(fields)).every(Boolean)).some(Boolean);
   };
-}
 
-/** @param {string} word @returns {Term} */
-function term(word) {
-  if (word.startsWith('"')) return contains(word.replaceAll('"', ""));
-  if (word.length > 1 && word.startsWith("!")) {
-    const inner = term(word.slice(1));
-    return (message, json) => !inner(message, json);
+  /** The terms of each alternative in words. */
+  explain() {
+    return this.alternatives.map((conditions) => conditions.map((one) => one.explain()));
   }
-  if (word.startsWith("key:")) {
-    const part = word.slice(4).toLowerCase();
-    return ({ key }) => (key ?? "").toLowerCase().includes(part);
-  }
-  const comparison = /^([\w.-]+)(!=|<=|>=|=|<|>)(.+)$/.exec(word);
-  if (comparison) {
-    const [, path, sign, wanted] = comparison;
-    return (_, json) => {
-      const found = field(json(), path.split("."));
-      return found === undefined || found === null ? sign === "!=" : COMPARISONS[sign](compare(found, wanted));
-    };
-  }
-  return contains(word);
-}
-
-/** @param {string} part @returns {Term} */
-function contains(part) {
-  const wanted = part.toLowerCase();
-  return ({ key = "", value = "", headers }) =>
-    value.toLowerCase().includes(wanted) || key.toLowerCase().includes(wanted) ||
-    Object.values(headers).some((header) => header.toLowerCase().includes(wanted));
-}
-
-/** @param {Message} message */
-function parseValue({ value }) {
-  try {
-    return JSON.parse(value ?? "") ?? null;
-  } catch {
-    return null;
-  }
-}
-
-/**
- * @param {any} value
- * @param {string[]} path
- */
-function field(value, path) {
-  for (const name of path) {
-    if (value === null || typeof value !== "object" || !Object.hasOwn(value, name)) return undefined;
-    value = value[name];
-  }
-  return value;
-}
-
-/**
- * Compares as numbers if both are, else as text.
- * @param {unknown} found
- * @param {string} wanted
- */
-function compare(found, wanted) {
-  const [a, b] = [Number(found), Number(wanted)];
-  if (typeof found !== "boolean" && !Number.isNaN(a) && !Number.isNaN(b)) return a - b;
-  const text = typeof found === "string" ? found : JSON.stringify(found);
-  return text.toLowerCase() === wanted.toLowerCase() ? 0 : text.toLowerCase() < wanted.toLowerCase() ? -1 : 1;
 }

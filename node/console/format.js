@@ -2,6 +2,8 @@
 
 const NUMBER = new Intl.NumberFormat("en");
 const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
+/** Names in a sentence. */
+const NAMES_MAX = 5;
 
 /** @param {number} number */
 export function count(number) {
@@ -12,15 +14,48 @@ export function count(number) {
  * A number with its noun: `1 peer`, `8 peers`.
  * @param {number} number
  * @param {string} noun
- * @param {string} [plural]
  */
-export function counted(number, noun, plural = `${noun}s`) {
-  return `${count(number)} ${number === 1 ? noun : plural}`;
+export function counted(number, noun) {
+  return `${count(number)} ${plural(number, noun, `${noun}s`)}`;
+}
+
+/**
+ * The form of a word that agrees with a number.
+ * @param {number} number
+ * @param {string} one
+ * @param {string} several
+ */
+export function plural(number, one, several) {
+  return number === 1 ? one : several;
+}
+
+/**
+ * The first names of a list: `a, b and c`, `a, b, c, d, e and 7 more`.
+ * @param {string[]} names
+ */
+export function listed(names) {
+  const parts = names.length > NAMES_MAX + 1 ? [...names.slice(0, NAMES_MAX), `${count(names.length - NAMES_MAX)} more`] : names;
+  return parts.length > 1 ? `${parts.slice(0, -1).join(", ")} and ${parts.at(-1)}` : parts.join();
+}
+
+/**
+ * A text as one word of a shell command.
+ * @param {string} text
+ */
+export function shellWord(text) {
+  return /^[\w./-]+$/.test(text) ? text : `'${text.replace(/[\u0000-\u001f\u007f]/g, "?").replaceAll("'", "'\\''")}'`;
+}
+
+/** @param {import("./types.d.ts").Retention} retention */
+export function retentionText({ age_ms: age, bytes: size }) {
+  const limits = [typeof age === "number" && duration(age / 1000), typeof size === "number" && `${bytes(size)} a partition`];
+  return limits.filter(Boolean).join(", ") || "forever";
 }
 
 /** @param {number} perSecond */
 export function rate(perSecond) {
   if (perSecond <= 0) return "0/s";
+  if (perSecond < 0.05) return "<0.1/s";
   return perSecond < 10 ? `${perSecond.toFixed(1)}/s` : `${SHORT.format(Math.round(perSecond))}/s`;
 }
 
@@ -69,6 +104,7 @@ export function time(ms, now = Date.now()) {
 /** @param {number} ms */
 export function fullTime(ms) {
   const at = new Date(ms);
+  if (Number.isNaN(at.getTime())) return `${ms} ms after 1970`;
   return `${day(at)} ${at.toTimeString().slice(0, 8)}.${String(at.getMilliseconds()).padStart(3, "0")}`;
 }
 

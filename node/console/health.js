@@ -1,6 +1,8 @@
 // Finds problems in what the API returns, and says in one sentence whether the hypercube is well.
 
-import { count, counted, duration } from "./format.js";
+import { count, counted, duration, listed, plural, shellWord } from "./format.js";
+import { groupAddress } from "./router.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** @typedef {import("./types.d.ts").Cluster} Cluster */
 /** @typedef {import("./types.d.ts").Slot} Slot */
@@ -14,6 +16,8 @@ import { count, counted, duration } from "./format.js";
  * @property {string} runbook the anchor of its section in docs/runbooks.md
  * @property {string[]} commands
  * @property {string} [link] the view that shows more
+ * @property {string[]} [topics] the topics that it touches
+ * @property {boolean} [isOfGroup] whether it belongs to a consumer group, and not to the hypercube
  */
 
 /** A group without active consumers stands still if its oldest message is older, in seconds. */
@@ -30,6 +34,11 @@ function isHeldByReporter(cluster, slot) {
   return slot.replicas.includes(cluster.reported_by) || slot.leaving.includes(cluster.reported_by);
 }
 
+/** Whether a peer belongs to `hcube local`. @param {import("./types.d.ts").Member} member */
+export function isLocal({ client_address: address }) {
+  return /^(127\.|localhost|\[::1\])/.test(address);
+}
+
 /**
  * What is known about the leader of a slot.
  * @param {Cluster} cluster
@@ -41,8 +50,12 @@ export function leadership(cluster, slot) {
   return slot.majority_down || slot.majority_lost || isHeldByReporter(cluster, slot) ? "leaderless" : "unknown";
 }
 
-/** @param {Cluster} cluster @returns {Problem[]} */
-export function clusterProblems(cluster) {
+/**
+ * @param {Cluster} cluster
+ * @param {string[]} [down] the topics that have partitions without a leader
+ * @returns {Problem[]}
+ */
+export function clusterProblems(cluster, down = []) {
   const { slots, members, rebalance } = cluster;
   const all = counted(slots.length, "slot");
   const lost = slots.filter((slot) => slot.majority_lost).length;
@@ -62,7 +75,7 @@ export function clusterProblems(cluster) {
   if (stopped > 0) {
     problems.push({
       level: "bad",
-      title: `${count(stopped)} of ${all} accept no messages`,
+      title: `${count(stopped)} of ${all} ${plural(stopped, "accepts", "accept")} no messages`,
       reason: "Most of their peers are down. As soon as these run again, the slots continue, and no message is lost.",
       runbook: "hypercubegroupswithoutleader",
       commands: ["hcube cluster status"],
@@ -71,20 +84,21 @@ export function clusterProblems(cluster) {
   if (leaderless > 0) {
     problems.push({
       level: "warning",
-      title: `${count(leaderless)} of ${all} have no leader`,
+      title: `${count(leaderless)} of ${all} ${plural(leaderless, "has", "have")} no leader`,
       reason: "Publishes to them wait for an election, which usually takes less than a second.",
       runbook: "hypercubegroupswithoutleader",
       commands: ["hcube cluster status --watch"],
     });
   }
+  if (problems.length > 0 && down.length > 0) problems[0].topics = down;
   for (const member of members.filter(({ state }) => state === "down")) {
-    const isLocal = /^(127\.|localhost|\[::1\])/.test(member.client_address);
     problems.push({
       level: "warning",
       title: `Peer ${member.label} is down`,
-      reason: "The other peers have taken over, and nothing is lost. Another failure may leave slots without a majority.",
+      reason: stopped + lost > 0 ? "Slots without a majority wait for it. The other peers have taken over its remaining slots."
+        : "The other peers have taken over, and nothing is lost. Another failure may leave slots without a majority.",
       runbook: "hypercubepeerdown",
-      commands: [isLocal ? `hcube local start ${member.label}` : "hcube doctor"],
+      commands: [isLocal(member) ? `hcube local start ${member.label}` : "hcube doctor"],
       link: `#/peers/${member.label}`,
     });
   }
@@ -100,20 +114,39 @@ export function clusterProblems(cluster) {
   return problems;
 }
 
+/**
+ * Partitions that do not respond, although no slot is known to be without a leader.
+ * @param {string[]} down their topics
+ * @param {Problem[]} ofCluster
+ * @returns {Problem[]}
+ */
+export function topicProblems(down, ofCluster) {
+  if (down.length === 0 || ofCluster.some(({ topics }) => topics)) return [];
+  return [{
+    level: "warning",
+    title: `Partitions of ${counted(down.length, "topic")} do not respond`,
+    reason: "Their leaders did not answer in time. They may be overloaded, or an election is running.",
+    runbook: "hypercubegroupswithoutleader",
+    commands: ["hcube cluster status"],
+    topics: down,
+  }];
+}
+
 /** @param {Group[]} groups @returns {Problem[]} */
 export function groupProblems(groups) {
   /** @type {Problem[]} */
   const problems = [];
-  for (const { topic, group, name = group, kind, lag, lag_seconds: age, in_flight: inFlight, retrying, dead, expired } of groups) {
-    const link = `#/${kind === "kafka" ? "kafka-groups" : "groups"}/${encodeURIComponent(topic)}/${encodeURIComponent(group)}`;
-    if (lag > 0 && inFlight === 0 && age >= STANDSTILL_SECONDS) {
+  for (const { topic, group, name = group, kind, lag, lag_seconds: age, in_flight: inFlight, members = 0, retrying, dead, expired } of groups) {
+    const link = groupAddress({ kind, topic, group });
+    const names = `${shellWord(topic)} ${shellWord(group)}`;
+    if (lag > 0 && inFlight + members === 0 && age >= STANDSTILL_SECONDS) {
+      const cause = retrying > 0 ? `${count(retrying)} failed, and ${plural(retrying, "waits", "wait")} for another attempt.` : "No consumer is active.";
       problems.push({
         level: "warning",
         title: `${name} of ${topic} stands still`,
-        reason: `${counted(lag, "message")} wait, the oldest for ${duration(age)}, and no consumer takes them.` +
-          (retrying > 0 ? ` ${count(retrying)} failed and wait for another attempt.` : ""),
+        reason: `${counted(lag, "message")} ${plural(lag, "waits", "wait, the oldest")} for ${duration(age)}. ${cause}`,
         runbook: "hypercubegroupstandsstill",
-        commands: [`hcube group show ${topic} ${group}`],
+        commands: [`hcube group show ${names}`],
         link,
       });
     }
@@ -123,7 +156,7 @@ export function groupProblems(groups) {
         title: `${group} of ${topic} gave up ${counted(dead, "message")}`,
         reason: "They failed too often, or a consumer rejected them. The group continues with the others.",
         runbook: "hypercubegroupdeadmessages",
-        commands: [`hcube group dead ${topic} ${group}`, `hcube group retry ${topic} ${group} --all`],
+        commands: [`hcube group dead ${names}`, `hcube group retry ${names} --all`],
         link,
       });
     }
@@ -133,77 +166,82 @@ export function groupProblems(groups) {
         title: `${group} of ${topic} missed ${counted(expired, "message")}`,
         reason: "Retention deleted them before the group had finished them.",
         runbook: "hypercubegroupexpiredmessages",
-        commands: [`hcube topic describe ${topic}`],
+        commands: [`hcube topic describe ${shellWord(topic)}`],
         link,
       });
     }
   }
-  return problems;
+  return problems.map((problem) => ({ ...problem, isOfGroup: true }));
+}
+
+/** @param {import("./types.d.ts").Disk[]} disks @returns {Problem[]} */
+export function diskProblems(disks) {
+  return disks.filter(({ full }) => full).map(({ label }) => ({
+    level: "bad",
+    title: `The disk of peer ${label} is full`,
+    reason: "Publishes to its slots fail with disk-full, and their consumer groups get no messages. Reads, retention and deletions still work.",
+    runbook: "hypercubediskfull",
+    commands: ["hcube topic alter TOPIC --retention-age 3d"],
+    link: "#/peers",
+  }));
 }
 
 /**
- * Problems of the peer that serves this page, from its metrics.
+ * The clock of the peer that serves this page, from its metrics.
  * @param {string} metrics
  * @param {string} label
  * @returns {Problem[]}
  */
-export function peerProblems(metrics, label) {
-  /** @param {string} name */
-  const metric = (name) => {
-    const line = metrics.split("\n").find((text) => text.startsWith(`${name} `));
-    return line ? Number(line.slice(name.length + 1)) : 0;
-  };
-  /** @type {Problem[]} */
-  const problems = [];
-  if (metric("hcube_disk_full") === 1) {
-    problems.push({
-      level: "bad",
-      title: `The disk of peer ${label} is full`,
-      reason: "Publishes to its slots fail with disk-full, and their consumer groups get no messages. Reads, retention and deletions still work.",
-      runbook: "hypercubediskfull",
-      commands: ["hcube topic alter TOPIC --retention-age 3d"],
-    });
-  }
-  const offset = metric("hcube_clock_offset_seconds");
-  if (Math.abs(offset) > CLOCK_OFFSET_MAX) {
-    problems.push({
-      level: "warning",
-      title: `The clock of peer ${label} is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}`,
-      reason: "One wrong clock does no harm, because hcube uses the time of the majority.",
-      runbook: "hypercubeclockoff",
-      commands: ["timedatectl"],
-    });
-  }
-  return problems;
+export function clockProblems(metrics, label) {
+  const offset = Number(/^hcube_clock_offset_seconds (.+)$/m.exec(metrics)?.[1] ?? 0);
+  if (Math.abs(offset) <= CLOCK_OFFSET_MAX) return [];
+  return [{
+    level: "warning",
+    title: `The clock of peer ${label} is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}`,
+    reason: "One wrong clock does no harm, because hcube uses the time of the majority.",
+    runbook: "hypercubeclockoff",
+    commands: ["timedatectl"],
+  }];
+}
+
+/** The name of a topic in a list of those that an outage touches. @param {string} topic */
+export function touchedName(topic) {
+  return topic === INTERNAL_TOPIC ? "the groups of Kafka clients" : topic;
 }
 
 /**
- * Says in one sentence whether the hypercube is well. Problems of consumer groups are those of their programs.
+ * Says in one sentence whether the hypercube is well.
  * @param {Cluster} cluster
- * @param {Problem[]} problems those of peers and slots
+ * @param {Problem[]} problems
+ * @param {string[]} [gaps] sentences about data that is missing
  * @returns {{ level: Level, title: string, detail: string }}
  */
-export function summary(cluster, problems) {
+export function summary(cluster, problems, gaps = []) {
   const { members, slots, rebalance, replication } = cluster;
   const size = `${counted(members.length, "peer")}, ${counted(slots.length, "slot")} with ${counted(replication, "replica")} each`;
-  const [worst] = [...problems].sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
+  const [worst] = problems.filter(({ isOfGroup }) => !isOfGroup).sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
   if (worst) {
     const others = problems.length - 1;
-    return { level: worst.level, title: worst.title, detail: others > 0 ? `and ${counted(others, "more problem")}. ${size}` : worst.reason };
+    const touched = problems.find(({ topics }) => topics)?.topics;
+    const effect = touched ? `This touches ${listed(touched.map(touchedName))}.` : worst.reason;
+    return { level: worst.level, title: worst.title, detail: others > 0 ? `${effect} There ${plural(others, "is", "are")} ${counted(others, "more problem")}.` : effect };
   }
   const moving = rebalance.moving + rebalance.waiting;
+  const ofGroups = problems.length > 0 ? `Consumer groups have ${counted(problems.length, "problem")}. ` : "";
   if (moving > 0) {
-    return { level: "busy", title: `Replicas of ${counted(moving, "slot")} are moving`, detail: `Clients notice nothing. ${size}` };
+    return { level: "busy", title: `Replicas of ${counted(moving, "slot")} are moving`, detail: `Clients notice nothing. ${ofGroups}${size}` };
   }
-  if (rebalance.under_replicated > 0) {
-    const detail = `They are being copied. ${size}`;
-    return { level: "busy", title: `${counted(rebalance.under_replicated, "slot")} lack a replica`, detail };
+  const lacking = rebalance.under_replicated;
+  if (lacking > 0) {
+    return { level: "busy", title: `${counted(lacking, "slot")} ${plural(lacking, "lacks", "lack")} a replica`, detail: `The replicas are being copied. ${ofGroups}${size}` };
   }
+  if (problems.length > 0) return { level: "warning", title: problems.length === 1 ? problems[0].title : ofGroups.slice(0, -2), detail: `The peers report no problem. ${size}` };
   const unknown = members.filter(({ state }) => state === "unknown").length;
   const unknownLeaders = slots.filter((slot) => leadership(cluster, slot) === "unknown").length;
   if (unknown + unknownLeaders > 0) {
     const what = unknown > 0 ? `the state of ${counted(unknown, "peer")}` : `the leaders of ${counted(unknownLeaders, "slot")}`;
     return { level: "unknown", title: "No problem known", detail: `Peer ${cluster.reported_by} does not know ${what}. ${size}` };
   }
+  if (gaps.length > 0) return { level: "unknown", title: "No problem known", detail: `${gaps.join(" ")} ${size}` };
   return { level: "good", title: "All is well", detail: size };
 }

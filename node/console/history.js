@@ -1,40 +1,38 @@
-// Reads stored messages backwards: the newest of all partitions first.
+// Reads the stored messages of several partitions in the order of time: backwards from their ends, or forwards from their starts.
 
-import { get, inParallel, topicPath } from "./api.js";
+import { inParallel, messagesPath, request } from "./api.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
+/** The offsets from `start` to before `end`. @typedef {{ partition: number, start: number, end: number }} Range */
 /**
- * What is left of a partition.
- * @typedef {object} Source
- * @property {number} partition
- * @property {number} start the first stored offset
- * @property {number} end everything from this offset on was read
- * @property {Message[]} read messages that were read and not taken yet, the newest last
+ * What is left of a partition. `read` has the messages that were read and not taken yet, the next one last.
+ * @typedef {Range & { read: Message[] }} Source
  */
 
 /** Bytes of one response. */
 const RESPONSE_BYTES_MAX = 4 << 20;
 
 /**
- * Takes messages from the ends of the sources, the newest first, as long as every source with more messages has read some.
- * Otherwise a newer one could still come.
+ * Takes the next messages from the sources, as long as every source with more messages has read some. Otherwise one that belongs
+ * before them could still come.
  * @param {Source[]} sources
  * @param {number} limit
+ * @param {boolean} [isForward] whether the oldest come first
  * @returns {Message[]}
  */
-export function takeNewest(sources, limit) {
+export function takeNext(sources, limit, isForward = false) {
   /** @type {Message[]} */
   const taken = [];
   while (taken.length < limit) {
     /** @type {Source | undefined} */
-    let newest;
+    let next;
     for (const source of sources) {
       if (source.read.length === 0) {
         if (source.end > source.start) return taken;
-      } else if (!newest || isNewer(source.read[source.read.length - 1], newest.read[newest.read.length - 1])) newest = source;
+      } else if (!next || isNewer(source.read[source.read.length - 1], next.read[next.read.length - 1]) !== isForward) next = source;
     }
-    if (!newest) return taken;
-    taken.push(/** @type {Message} */ (newest.read.pop()));
+    if (!next) return taken;
+    taken.push(/** @type {Message} */ (next.read.pop()));
   }
   return taken;
 }
@@ -51,21 +49,23 @@ export class History {
 
   /**
    * @param {string} topic
-   * @param {{ partition: number, start: number, end: number }[]} partitions what to read
+   * @param {Range[]} ranges what to read
+   * @param {boolean} [isForward]
    */
-  constructor(topic, partitions) {
+  constructor(topic, ranges, isForward = false) {
     this.topic = topic;
+    this.isForward = isForward;
     /** @type {Source[]} */
-    this.sources = partitions.map((partition) => ({ ...partition, read: [] }));
-    this.total = partitions.reduce((sum, { start, end }) => sum + end - start, 0);
+    this.sources = ranges.map((range) => ({ ...range, read: [] }));
+    this.total = ranges.reduce((sum, { start, end }) => sum + end - start, 0);
   }
 
-  get isAtStart() {
+  get isComplete() {
     return this.sources.every(({ read, start, end }) => read.length === 0 && end <= start);
   }
 
   /**
-   * Reads the next older messages. Returns fewer than `limit` only at the start of the topic.
+   * Reads the next messages. Returns fewer than `limit` only if there are no more.
    * @param {number} limit
    * @returns {Promise<Message[]>}
    */
@@ -73,7 +73,7 @@ export class History {
     /** @type {Message[]} */
     const taken = [];
     for (;;) {
-      taken.push(...takeNewest(this.sources, limit - taken.length));
+      taken.push(...takeNext(this.sources, limit - taken.length, this.isForward));
       const empty = this.sources.filter(({ read, start, end }) => read.length === 0 && end > start);
       if (taken.length >= limit || empty.length === 0) break;
       const size = Math.max(20, Math.ceil((limit * 1.5) / this.sources.length));
@@ -84,25 +84,36 @@ export class History {
   }
 
   /**
-   * Reads the last `size` messages before the end of a source.
+   * Reads the next `size` messages of a source.
    * @param {Source} source
    * @param {number} size
    */
   async #read(source, size) {
-    const first = Math.max(source.start, source.end - size);
+    const first = this.isForward ? source.start : Math.max(source.start, source.end - size);
+    const end = this.isForward ? Math.min(source.end, first + size) : source.end;
     /** @type {Message[]} */
     const read = [];
     // A response with large messages has fewer than requested.
-    for (let from = first; from < source.end; ) {
-      const query = `partition=${source.partition}&from=${from}&limit=${source.end - from}&max_bytes=${RESPONSE_BYTES_MAX}`;
-      /** @type {{ messages: Message[] }} */
-      const { messages } = await get(topicPath(this.topic, `/messages?${query}`), this.#abort.signal);
-      if (messages.length === 0) break;
-      read.push(...messages);
-      from = messages[messages.length - 1].offset + 1;
+    for (let from = first; from < end; ) {
+      const path = messagesPath(this.topic, { partition: source.partition, from, limit: end - from, max_bytes: RESPONSE_BYTES_MAX });
+      try {
+        /** @type {{ messages: Message[] }} */
+        const { messages } = await (await request(path, { signal: this.#abort.signal })).json();
+        if (messages.length === 0) throw new Error(`partition ${source.partition} did not return its message ${from}`);
+        read.push(...messages.filter(({ offset }) => offset < end));
+        from = messages[messages.length - 1].offset + 1;
+      } catch (error) {
+        // Retention or a purge has deleted messages meanwhile.
+        const start = /** @type {any} */ (error).problem?.start_offset;
+        if (!(start > from)) throw error;
+        this.total -= Math.min(start, source.end) - source.start - read.length;
+        from = start;
+        source.start = start;
+      }
     }
-    source.read = read.filter(({ offset }) => offset < source.end);
-    source.end = first;
+    source.read = this.isForward ? read.reverse() : read;
+    if (this.isForward) source.start = Math.max(source.start, end);
+    else source.end = first;
   }
 
   /**

@@ -1,18 +1,25 @@
 // Begins the console: finds the view of an address, draws the page around it, and handles the keys that work everywhere.
 
 import { access, useToken } from "./api.js";
+import { openCommandLine } from "./command-line.js";
 import cubeView from "./cube-view.js";
-import { cluster, groups, problems } from "./data.js";
-import { closeDialog, drawDialog, isDialogOpen, openCommandLine, openHelp } from "./dialogs.js";
+import { cluster, disks, metrics, topics } from "./data.js";
+import { closeDialog, drawDialog, isDialogOpen, openHelp } from "./dialogs.js";
 import { draw, h } from "./dom.js";
-import { duration } from "./format.js";
+import { count, duration } from "./format.js";
+import { groupPolls } from "./group-data.js";
+import groupView from "./group-view.js";
 import groupsView from "./groups-view.js";
 import messagesView from "./messages-view.js";
 import { command } from "./parts.js";
+import peersView from "./peers-view.js";
 import problemsView from "./problems-view.js";
+import { problems } from "./problems.js";
 import publishView from "./publish-view.js";
 import { drawWith, redraw } from "./redraw.js";
 import { parse } from "./router.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
+import topicView from "./topic-view.js";
 import topicsView from "./topics-view.js";
 
 /**
@@ -25,8 +32,8 @@ import topicsView from "./topics-view.js";
  * @property {(event: KeyboardEvent) => void} [press] keys outside of input fields
  */
 
-/** A peer that has not responded for so long is shown as silent, in milliseconds. */
-const SILENCE_MS = 4000;
+/** Ages and countdowns are drawn again after this time, in milliseconds. */
+const CLOCK_MS = 1000;
 const THEME = "hcube-theme";
 
 let route = parse(location.hash);
@@ -34,12 +41,13 @@ let route = parse(location.hash);
 let view;
 
 /** @param {import("./router.js").Route} route @returns {View} */
-function viewOf({ parts: [name, topic] }) {
+function viewOf({ parts: [name, first, second] }) {
   switch (name) {
-    case "topics": return topic ? messagesView : topicsView;
+    case "peers": return first ? cubeView : peersView;
+    case "topics": return !first ? topicsView : second === "details" || first === INTERNAL_TOPIC ? topicView : messagesView;
     case "publish": return publishView;
     case "groups":
-    case "kafka-groups": return groupsView;
+    case "kafka-groups": return second ? groupView : groupsView;
     case "problems": return problemsView;
     default: return cubeView;
   }
@@ -88,7 +96,7 @@ function navigation() {
     h("a", { href, "aria-current": current === part ? "page" : null },
       h("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: ICONS[name] })),
       h("span", {}, name),
-      part === "problems" && found > 0 && h("span", { class: "badge" }, found))));
+      part === "problems" && found > 0 && h("span", { class: "badge" }, count(found)))));
 }
 
 function bar() {
@@ -96,7 +104,7 @@ function bar() {
     h("a", { class: "logo", href: "#/", "aria-label": "hcube" }, h("img", { src: "icon.svg", alt: "", width: 26, height: 26 }), h("span", {}, "hcube")),
     navigation(),
     h("div", { class: "tools" },
-      h("button", { type: "button", onclick: openCommandLine, "aria-label": "Go to a topic, a peer or a view" }, h("kbd", {}, ":"), h("span", {}, "Go to")),
+      h("button", { type: "button", onclick: openCommandLine, "aria-label": "Go to a topic, a group, a peer or a view" }, h("kbd", {}, ":"), h("span", {}, "Go to")),
       h("button", { type: "button", onclick: openHelp, "aria-label": "Help" }, h("kbd", {}, "?")),
       h("button", { type: "button", class: "theme", onclick: changeTheme, "aria-label": `Colours: ${theme()}`, title: `Colours: ${theme()}` },
         h("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("circle", { cx: 12, cy: 12, r: 8 }), h("path", { class: "full", d: theme() === "system" ? "M12 4a8 8 0 0 1 0 16z" : theme() === "dark" ? "M12 4a8 8 0 0 1 0 16a8 8 0 0 1 0-16z" : "" })))));
@@ -105,7 +113,7 @@ function bar() {
 /** Says that the peer behind this page does not respond, and links to the others, if they have addresses of the same kind. */
 function silence() {
   const since = performance.now() - cluster.at;
-  if (!cluster.error || !cluster.value || since < SILENCE_MS) return null;
+  if (!cluster.isStale || !cluster.value || access.isTokenMissing) return null;
   const { members } = cluster.value;
   const isDirect = members.some(({ client_address: at }) => at === location.host.replace("localhost", "127.0.0.1"));
   const others = isDirect ? members.filter(({ client_address: at, state }) => state !== "down" && at !== location.host.replace("localhost", "127.0.0.1")) : [];
@@ -139,7 +147,7 @@ drawWith(() => {
   draw(document.body, [
     bar(),
     silence(),
-    h("main", { key: view }, access.isTokenMissing ? tokenForm() : view.draw()),
+    h("main", { key: view, class: cluster.isStale && !access.isTokenMissing && "stale" }, access.isTokenMissing ? tokenForm() : view.draw()),
     drawDialog(),
   ]);
 });
@@ -168,6 +176,6 @@ addEventListener("hashchange", () => {
   closeDialog();
   navigate();
 });
-cluster.start();
-groups.start();
+for (const poll of [cluster, topics, ...groupPolls, disks, metrics]) poll.start();
+setInterval(redraw, CLOCK_MS);
 navigate();

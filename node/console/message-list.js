@@ -1,12 +1,14 @@
-// The messages of a topic that the page holds: older ones on demand, new ones from the live tail, all through one filter.
+// The messages of a topic that the page holds: stored ones on demand, new ones from the live tail, all through one filter.
 
-import { get, topicPath } from "./api.js";
-import { compile } from "./filter.js";
+import { get, messagesPath, topicPath } from "./api.js";
+import { Filter } from "./filter.js";
 import { History, isNewer } from "./history.js";
 import { redraw } from "./redraw.js";
+import { fromStart, hasStart, storedRanges } from "./selection.js";
 import { Tail } from "./tail.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
+/** @typedef {import("./types.d.ts").Topic} Topic */
 /**
  * @typedef {object} Row
  * @property {Message} message
@@ -20,11 +22,9 @@ export const ROWS_MAX = 5000;
 const PAGE = 200;
 /** Messages that are read at a time for a filter. */
 const SCAN = 4000;
-/** Partitions that are read together. */
-export const PARTITIONS_MAX = 32;
 
 export class MessageList {
-  /** Newest first. @type {Row[]} */
+  /** Newest first, or oldest first if the selection has a start. @type {Row[]} */
   rows = [];
   /** New rows that wait while the list is paused. @type {Row[]} */
   pending = [];
@@ -33,30 +33,26 @@ export class MessageList {
   /** New messages that the filter has seen. */
   arrived = 0;
   isPaused = false;
-  isLoading = false;
+  isLoading = true;
   /** @type {Error | null} */
   error = null;
-  /** @type {import("./types.d.ts").Topic | null} */
+  /** The topic when the list was opened. @type {Topic | null} */
   description = null;
-  /** Partitions that are not shown, because there are too many. */
-  hidden = 0;
+  /** Partitions that are left out, because they have no leader. @type {number[]} */
+  down = [];
   /** @type {History | null} */
   history = null;
   /** @type {Tail | null} */
   tail = null;
+  /** The next offset of each partition. @type {Map<number, number>} */
+  #next = new Map();
   #isStopped = false;
   #isClosed = false;
 
-  /**
-   * @param {string} topic
-   * @param {number | null} partition `null` for all
-   * @param {string} filter
-   */
-  constructor(topic, partition, filter) {
-    this.topic = topic;
-    this.partition = partition;
-    this.filter = filter;
-    this.matches = compile(filter);
+  /** @param {import("./selection.js").Selection} selection */
+  constructor(selection) {
+    this.selection = selection;
+    this.filter = new Filter(selection.filter);
     this.#open();
   }
 
@@ -67,29 +63,53 @@ export class MessageList {
   }
 
   async #open() {
-    this.isLoading = true;
+    const { selection } = this;
+    const { topic, partition } = selection;
     try {
-      const only = this.partition === null ? "" : `partition=${this.partition}&`;
-      const [description, end] = await Promise.all([
-        get(topicPath(this.topic)),
-        get(topicPath(this.topic, `/messages?${only}from=latest&limit=1`)),
-      ]);
+      /** @type {Topic} */
+      const description = await get(topicPath(topic));
+      const { ranges, down } = storedRanges(description, selection);
+      // A subscription needs all of its partitions. Without one of them, `update` reads the new messages.
+      const end = down.length > 0 || hasStart(selection) ? null : await get(messagesPath(topic, { partition, from: "latest", limit: 1 }));
+      /** @type {Map<number, number>} */
+      const ends = new Map(end?.high_watermarks.map((/** @type {any} */ one) => [one.partition, one.high_watermark]));
+      const selected = (await fromStart(ranges, selection)).map((range) => ({ ...range, end: ends.get(range.partition) ?? range.end }));
       if (this.#isClosed) return;
       this.description = description;
-      /** @type {Map<number, number>} */
-      const ends = new Map(end.high_watermarks.map((/** @type {any} */ one) => [one.partition, one.high_watermark]));
-      const partitions = description.partitions
-        .filter((/** @type {any} */ one) => ends.has(one.partition))
-        .map((/** @type {any} */ one) => ({ partition: one.partition, start: one.start_offset, end: ends.get(one.partition) ?? 0 }));
-      partitions.sort((/** @type {any} */ a, /** @type {any} */ b) => b.end - b.start - (a.end - a.start));
-      this.hidden = Math.max(0, partitions.length - PARTITIONS_MAX);
-      this.history = new History(this.topic, partitions.slice(0, PARTITIONS_MAX));
-      this.tail = new Tail(this.topic, this.partition, end.next, ends, (messages, skipped) => this.#receive(messages, skipped));
+      this.down = down;
+      this.#next = new Map(selected.map((range) => [range.partition, range.end]));
+      this.history = new History(topic, selected, hasStart(selection));
+      if (end) this.tail = new Tail(topic, partition, end.next, this.#next, (messages, skipped) => this.#receive(messages, skipped));
       this.isLoading = false;
-      await this.loadOlder();
+      redraw();
+      await this.loadMore();
     } catch (error) {
       this.#fail(error);
     }
+  }
+
+  /**
+   * Whether the list must be read again, because partitions have failed, returned or were added, or the topic is a new one.
+   * @param {Topic} description
+   */
+  isOutdated(description) {
+    const before = this.description;
+    if (!before) return this.error !== null && (this.selection.partition ?? 0) < description.partitions.length && /** @type {any} */ (this.error).code !== "forbidden";
+    if (before.id !== description.id || before.partitions.length !== description.partitions.length) return true;
+    return storedRanges(description, this.selection).down.join() !== this.down.join();
+  }
+
+  /**
+   * Reads the new messages of the remaining partitions while others are down.
+   * @param {Topic} description
+   */
+  async update(description) {
+    if (this.down.length === 0 || hasStart(this.selection)) return;
+    const ranges = storedRanges(description, this.selection).ranges.map(({ partition, start, end }) => ({ partition, start: Math.max(start, this.#next.get(partition) ?? end), end }));
+    const added = new History(this.selection.topic, ranges.filter(({ start, end }) => start < end));
+    const messages = await added.next(this.selection.filter ? SCAN : PAGE);
+    for (const { partition, start, end } of ranges) this.#next.set(partition, Math.max(start, end));
+    this.#receive(messages, added.total - messages.length);
   }
 
   /** @param {unknown} error */
@@ -99,20 +119,20 @@ export class MessageList {
     redraw();
   }
 
-  /** Whether older messages can be loaded. */
-  get hasOlder() {
-    return this.history !== null && !this.history.isAtStart && this.rows.length < ROWS_MAX;
+  /** Whether more stored messages can be loaded. */
+  get hasMore() {
+    return this.history !== null && !this.history.isComplete && this.rows.length < ROWS_MAX && !this.error;
   }
 
-  /** Loads a page of older messages. With a filter, that can mean to read the whole topic. */
-  async loadOlder() {
-    if (this.isLoading || !this.history || !this.hasOlder) return;
+  /** Loads a page of stored messages. With a filter, that can mean to read the whole topic. */
+  async loadMore() {
+    if (this.isLoading || !this.history || !this.hasMore) return;
     [this.isLoading, this.#isStopped] = [true, false];
     redraw();
     try {
-      for (let found = 0; found < PAGE && this.hasOlder && !this.#isStopped && !this.#isClosed; ) {
-        const messages = await this.history.next(this.filter ? SCAN : PAGE);
-        const matching = messages.filter(this.matches);
+      for (let found = 0; found < PAGE && this.hasMore && !this.#isStopped && !this.#isClosed; ) {
+        const messages = await this.history.next(this.selection.filter ? SCAN : PAGE);
+        const matching = messages.filter(this.filter.matches);
         found += matching.length;
         this.rows.push(...matching.map((message) => ({ message, at: 0 })));
         redraw();
@@ -124,7 +144,7 @@ export class MessageList {
     }
   }
 
-  /** Stops the search for older messages. */
+  /** Stops the search in stored messages. */
   stopSearch() {
     this.#isStopped = true;
   }
@@ -137,7 +157,7 @@ export class MessageList {
     this.skipped += skipped;
     this.arrived += messages.length;
     const at = performance.now();
-    const matching = messages.filter(this.matches).sort((a, b) => (isNewer(a, b) ? -1 : isNewer(b, a) ? 1 : b.offset - a.offset));
+    const matching = messages.filter(this.filter.matches).sort((a, b) => (isNewer(a, b) ? -1 : isNewer(b, a) ? 1 : b.offset - a.offset));
     this.pending = [...matching.map((message) => ({ message, at })), ...this.pending];
     if (!this.isPaused) this.showPending();
     else if (this.pending.length > ROWS_MAX) {

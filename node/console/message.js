@@ -1,9 +1,10 @@
 // One message: its key, headers and value, and what can be done with it.
 
-import { get, topicPath } from "./api.js";
-import { decodeBase64, hexDump, keyText, layoutJson, visible } from "./content.js";
+import { get, messagesPath } from "./api.js";
+import { bytesText, decodeBase64, hexDump, keyText, layoutJson, visible } from "./content.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, fullTime } from "./format.js";
+import { bytes, count, counted, duration, fullTime, shellWord } from "./format.js";
+import { hasNullValue, ownHeaders, producerTime } from "./headers.js";
 import { command, copyButton } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { may } from "./rights.js";
@@ -15,6 +16,9 @@ import { address } from "./router.js";
 /** Bytes that are shown of a value that is no text, and characters of a text. */
 const DUMP_BYTES_MAX = 2048;
 const TEXT_LENGTH_MAX = 200_000;
+/** Headers that are shown, and characters of each. */
+const HEADERS_MAX = 200;
+const HEADER_LENGTH_MAX = 2000;
 
 let topic = "";
 /** @type {Position | null} */
@@ -44,7 +48,7 @@ export function showMessage(name, chosen, loaded) {
  */
 export async function readMessage(name, { partition, offset }) {
   /** @type {import("./types.d.ts").PullResponse} */
-  const { messages, high_watermarks: [end] } = await get(topicPath(name, `/messages?partition=${partition}&from=${offset}&limit=1`))
+  const { messages, high_watermarks: [end] } = await get(messagesPath(name, { partition, from: offset, limit: 1 }))
     .catch((error) => {
       if (error.code !== "offset-out-of-range") throw error;
       return { messages: [], high_watermarks: [{ high_watermark: error.problem.high_watermark }] };
@@ -65,15 +69,17 @@ async function read(name, at) {
 }
 
 /** @param {Message} shown */
-function value({ value: text, value_base64: base64 }) {
+function value(shown) {
+  const { value: text, value_base64: base64 } = shown;
+  if (hasNullValue(shown)) return [h("h3", {}, "Value ", h("small", {}, "a tombstone")), h("pre", {}, h("i", {}, "null"))];
   if (base64 !== undefined) {
     const data = decodeBase64(base64);
     const rest = data.length - DUMP_BYTES_MAX;
     return [
       h("h3", {}, "Value ", h("small", {}, `binary data, ${bytes(data.length)}`)),
       h("pre", { class: "dump", tabindex: 0 }, hexDump(data.slice(0, DUMP_BYTES_MAX))),
-      rest > 0 && h("p", { class: "hint" }, `and ${count(rest)} bytes more`),
-      command(`hcube pull ${topic} --partition ${position?.partition} --from ${position?.offset} --limit 1 -o raw > message`),
+      rest > 0 && h("p", { class: "hint" }, `and ${counted(rest, "byte")} more`),
+      command(`hcube pull ${shellWord(topic)} --partition ${position?.partition} --from ${position?.offset} --limit 1 -o raw > message`),
     ];
   }
   const tokens = layoutJson(text ?? "");
@@ -86,6 +92,20 @@ function value({ value: text, value_base64: base64 }) {
   ];
 }
 
+/** @param {Message} shown */
+function headers(shown) {
+  const all = ownHeaders(shown);
+  if (all.length === 0) return null;
+  /** @param {string} text */
+  const cut = (text) => (text === "" ? h("i", {}, "empty") : h("bdi", {}, visible(text.slice(0, HEADER_LENGTH_MAX)), text.length > HEADER_LENGTH_MAX && " ..."));
+  return [
+    h("h3", {}, "Headers"),
+    h("dl", { class: "headers mono" }, all.slice(0, HEADERS_MAX).map(([name, content]) =>
+      [h("dt", {}, cut(name)), h("dd", {}, typeof content === "string" ? cut(content) : [bytesText(content.base64), h("small", {}, " bytes")])])),
+    all.length > HEADERS_MAX && h("p", { class: "hint" }, `The first ${count(HEADERS_MAX)} of ${counted(all.length, "header")} are shown. A download has all.`),
+  ];
+}
+
 /** @param {string} back the address of the list */
 export function drawMessage(back) {
   if (!position) return null;
@@ -93,7 +113,7 @@ export function drawMessage(back) {
   /** @param {number} other */
   const neighbour = (other) => address(["topics", topic, partition, other], Object.fromEntries(new URLSearchParams(back.split("?")[1])));
   const key = message && keyText(message);
-  const headers = Object.entries(message?.headers ?? {});
+  const produced = message && producerTime(message);
   return h("article", { class: "message", "aria-label": `Message ${partition}:${offset}` },
     h("div", { class: "heading" },
       h("h2", {}, `${partition}:${offset}`),
@@ -101,15 +121,16 @@ export function drawMessage(back) {
       h("a", { class: "button", href: neighbour(offset + 1), "aria-label": "Message after" }, "›"),
       // An address of `hcube console` only works while it runs, and contains a secret.
       location.pathname === "/console/" ? copyButton(location.origin + location.pathname + address(["topics", topic, partition, offset]), "Copy link")
-        : copyButton(`hcube console ${topic}/${partition}/${offset}`, "Copy command"),
+        : copyButton(`hcube console ${shellWord(`${topic}/${partition}/${offset}`)}`, "Copy command"),
       message && may("publish", topic) && h("a", { class: "button", href: address(["publish", topic], { again: `${partition}:${offset}` }) }, "Publish again"),
       h("a", { class: "button close", href: back, "aria-label": "Close" }, "×")),
     failure !== "" && h("p", { class: "failure", role: "alert" }, failure),
     message && [
       h("dl", {},
-        h("dt", {}, "Time"), h("dd", {}, fullTime(message.timestamp_ms), h("small", {}, ` ${duration((Date.now() - message.timestamp_ms) / 1000)} ago`)),
-        h("dt", {}, "Key"), h("dd", { class: "mono" }, key === null ? h("i", {}, "none") : h("bdi", {}, key)),
-        headers.map(([name, text]) => [h("dt", { class: "mono" }, name), h("dd", { class: "mono" }, h("bdi", {}, visible(text)))])),
+        h("dt", {}, "Stored"), h("dd", {}, fullTime(message.timestamp_ms), h("small", {}, ` ${duration((Date.now() - message.timestamp_ms) / 1000)} ago`)),
+        produced !== null && [h("dt", {}, "Producer's time"), h("dd", {}, produced < 0 ? h("i", {}, "none") : fullTime(produced))],
+        h("dt", {}, "Key"), h("dd", { class: "mono" }, key ? h("bdi", {}, key) : h("i", {}, key === null ? "none" : "empty"))),
+      headers(message),
       value(message),
     ]);
 }

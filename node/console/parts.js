@@ -1,7 +1,10 @@
 // Small pieces that several views use.
 
 import { h } from "./dom.js";
+import { duration, rate } from "./format.js";
 import { redraw } from "./redraw.js";
+
+/** @typedef {[title: string, value: import("./dom.js").Child, level?: string]} Figure */
 
 /** The text that was copied last, whose button says so for a moment. */
 let copied = "";
@@ -59,6 +62,45 @@ export function empty(title, ...rest) {
  */
 export function failure(error) {
   return h("p", { class: "failure", role: "alert" }, error.message);
+}
+
+/**
+ * Stands for data that was not read yet.
+ * @param {{ error?: Error }} poll
+ * @param {string} text
+ */
+export function loading({ error }, text) {
+  return error ? failure(error) : h("p", { class: "loading" }, text);
+}
+
+/** Stands for a figure that cannot be read. */
+export function unknown() {
+  return h("span", { class: "unknown" }, "unknown");
+}
+
+/** Sentences about data that is missing. @param {string[]} texts */
+export function notices(texts) {
+  return texts.length > 0 && h("p", { class: "notice", role: "status" }, texts.join(" "));
+}
+
+/** Says that the data of a view is old. @param {import("./poll.js").Poll<any>} poll */
+export function staleNotice({ isStale, error, at }) {
+  return notices(isStale ? [`These figures are ${duration((performance.now() - at) / 1000)} old: ${error?.message ?? "there is no response"}.`] : []);
+}
+
+/** A row of cards. @param {Figure[]} all */
+export function figures(all) {
+  return h("div", { class: "figures" }, all.map(([title, value, level]) => h("div", { class: "card", role: "group", "aria-label": title }, h("small", {}, title), h("strong", { class: level }, value))));
+}
+
+/**
+ * The last rate, with a line through those before it.
+ * @param {number[]} rates
+ * @param {boolean} isKnown
+ */
+export function rateCell(rates, isKnown) {
+  if (!isKnown) return unknown();
+  return h("span", { class: "rate" }, sparkline(rates), h("span", {}, rates.length > 0 ? rate(rates[rates.length - 1]) : "..."));
 }
 
 /**

@@ -3,6 +3,7 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, counted } from "./format.js";
+import { isLocal } from "./health.js";
 import { vertexOf } from "./layout.js";
 import { command } from "./parts.js";
 import { redraw } from "./redraw.js";
@@ -105,15 +106,14 @@ function planResult(state) {
   if (plan.error || peers === null) return null;
   if (!value || value.peers !== peers) return h("p", { class: "hint" }, "Planning ...");
   const difference = peers - state.peers;
-  const isLocal = state.members.every(({ client_address: address }) => address.startsWith("127."));
   const local = `hcube local ${difference > 0 ? "add" : "remove"} --count ${Math.abs(difference)}`;
   return [
     h("dl", {},
       h("dt", {}, "Replicas that move"), h("dd", {}, count(value.moves.reduce((sum, { add }) => sum + add.length, 0))),
-      h("dt", {}, "Data to copy"), h("dd", {}, bytes(value.bytes_total)),
+      h("dt", {}, "Data to copy"), h("dd", {}, value.moves.some((move) => move.bytes === null) && "at least ", bytes(value.bytes_total)),
       h("dt", {}, "New edges"), h("dd", {}, count(value.edges_added.length)),
       h("dt", {}, "Edges that go"), h("dd", {}, count(value.edges_removed.length))),
-    command(isLocal ? local : `hcube cluster plan --peers ${peers}`),
+    command(state.members.every(isLocal) ? local : `hcube cluster plan --peers ${peers}`),
     h("a", { href: "#/" }, "Back to now"),
   ];
 }

@@ -1,13 +1,19 @@
 // Problems, each with its reason, a command to copy and its runbook.
 
 import { request } from "./api.js";
-import { cluster, groups, metrics, problems } from "./data.js";
+import { cluster } from "./data.js";
 import { h } from "./dom.js";
+import { count } from "./format.js";
+import { touchedName } from "./health.js";
 import { markdown, section } from "./markdown.js";
-import { command, empty, failure } from "./parts.js";
+import { command, empty, loading, notices } from "./parts.js";
+import { gaps, problems } from "./problems.js";
 import { redraw } from "./redraw.js";
+import { address } from "./router.js";
 
 const BASE = "#/problems/";
+/** Problems that are shown, and topics of each. */
+const SHOWN_MAX = 100;
 
 /** The text of docs/runbooks.md, which each peer serves. */
 let runbooks = "";
@@ -24,10 +30,13 @@ async function load() {
 }
 
 /** @param {import("./health.js").Problem} problem */
-function drawProblem({ level, title, reason, runbook, commands, link }) {
-  return h("li", { key: title, class: `card problem ${level}` },
+function drawProblem({ level, title, reason, runbook, commands, link, topics }) {
+  return h("li", { key: `${title} ${link}`, class: `card problem ${level}` },
     h("h2", {}, h("span", { class: "light", "aria-hidden": "true" }), title),
     h("p", {}, reason),
+    topics && h("p", { class: "touched" }, "This touches ",
+      topics.slice(0, SHOWN_MAX).map((topic, index) => [index > 0 && ", ", h("a", { href: address(["topics", topic, "details"]) }, touchedName(topic))]),
+      topics.length > SHOWN_MAX && [" and ", h("a", { href: "#/topics" }, `${count(topics.length - SHOWN_MAX)} more`)], "."),
     commands.map(command),
     h("p", { class: "links" },
       h("a", { href: BASE + runbook }, "What to do, step by step"),
@@ -46,7 +55,6 @@ function drawRunbook() {
 
 export default {
   title: () => "Problems",
-  polls: [metrics],
   /** @param {import("./router.js").Route} route */
   open({ parts }) {
     opened = parts[1] ?? "";
@@ -54,14 +62,17 @@ export default {
   },
   draw() {
     if (opened) return drawRunbook();
-    if (!cluster.value) return cluster.error ? failure(cluster.error) : h("p", { class: "loading" }, "Asking the peer ...");
+    if (!cluster.value) return loading(cluster, "Asking the peer ...");
     const found = problems();
+    const missing = gaps();
+    const none = cluster.isStale ? "The state is unknown" : missing.length > 0 ? "No problem known" : "No problems found";
     return h("div", { class: "problems" },
-      h("h1", {}, found.length === 0 ? "No problems found" : found.length === 1 ? "One problem" : `${found.length} problems`),
-      h("ul", {}, found.map(drawProblem)),
-      groups.error && failure(groups.error),
+      h("h1", {}, found.length === 0 ? none : found.length === 1 ? "One problem" : `${count(found.length)} problems`),
+      h("ul", {}, found.slice(0, SHOWN_MAX).map(drawProblem)),
+      found.length > SHOWN_MAX && h("p", { class: "hint" }, `The first ${count(SHOWN_MAX)} are shown. `, h("a", { href: "#/groups?sort=-behind" }, "List all groups")),
+      notices(missing),
       h("div", { class: "more" },
-        h("p", {}, `Peer ${cluster.value.reported_by} sees its own disk and clock, the other peers, slots and consumer groups. This command asks all peers:`),
+        h("p", {}, `This page checks peers, slots, disks, consumer groups, and the clock of peer ${cluster.value.reported_by}. This command also compares all versions and clocks:`),
         command("hcube doctor")));
   },
 };

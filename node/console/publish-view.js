@@ -1,10 +1,11 @@
 // Publishes a message, and shows its way over the edges of the hypercube.
 
-import { request, topicPath } from "./api.js";
-import { keyText, preview } from "./content.js";
+import { get, request, topicPath } from "./api.js";
 import { clusterScene, picture } from "./cube-view.js";
-import { cluster, topics } from "./data.js";
+import { cluster, topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
+import { draftOf, emptyDraft, messageOf } from "./draft.js";
+import { choice, field } from "./form.js";
 import { drawJourney } from "./journey.js";
 import { readMessage } from "./message.js";
 import { empty } from "./parts.js";
@@ -12,119 +13,106 @@ import { redraw } from "./redraw.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 
-/** @typedef {import("./types.d.ts").Message} Message */
 /** @typedef {import("./types.d.ts").Ack} Ack */
 
-let topic = "";
-let [key, value, headers] = ["", "", ""];
-/** A message to publish again whose key or value is no text. It is published unchanged. @type {Message | null} */
-let binary = null;
+/** Topics that are suggested while a name is typed. */
+const SUGGESTIONS_MAX = 50;
+
+/** The topic to publish to. `null` until there is a first one. @type {{ topic: string | null }} */
+const target = { topic: null };
+let draft = emptyDraft();
 let error = "";
-let isSending = false;
-/** @type {(import("./journey.js").Journey & { ack: Ack, acknowledged: string, ms: number }) | null} */
+let isBusy = false;
+/** @type {(import("./journey.js").Journey & { topic: string, ack: Ack, acknowledged: string, ms: number }) | null} */
 let journey = null;
 
-/** Fills the form with a stored message. @param {string} position `PARTITION:OFFSET` */
-async function fill(position) {
+/** Fills the form with a stored message. @param {string} topic @param {string} position `PARTITION:OFFSET` */
+async function fill(topic, position) {
   const [partition, offset] = position.split(":").map(Number);
+  const filled = emptyDraft();
+  draft = filled;
+  isBusy = true;
   try {
-    const message = await readMessage(topic, { partition, offset });
-    binary = message.value_base64 !== undefined || message.key_base64 !== undefined ? message : null;
-    [key, value] = [message.key ?? "", message.value ?? ""];
-    headers = Object.entries(message.headers).map(([name, text]) => `${name}: ${text}`).join("\n");
+    Object.assign(filled, draftOf(await readMessage(topic, { partition, offset })));
   } catch (failed) {
-    error = /** @type {Error} */ (failed).message;
+    if (draft === filled) error = /** @type {Error} */ (failed).message;
   }
+  isBusy = false;
   redraw();
 }
 
-/**
- * Parses headers, one a line.
- * @param {string} text
- */
-export function parseHeaders(text) {
-  /** @type {Record<string, string>} */
-  const parsed = {};
-  for (const line of text.split("\n").filter((one) => one.trim() !== "")) {
-    const at = line.indexOf(":");
-    if (at < 1) throw new Error(`“${line}” is no header: write NAME: VALUE`);
-    parsed[line.slice(0, at).trim()] = line.slice(at + 1).trim();
-  }
-  return parsed;
-}
-
-async function publish() {
-  [isSending, error] = [true, ""];
+/** @param {string} topic */
+async function publish(topic) {
+  [isBusy, error] = [true, ""];
   redraw();
   try {
-    const content = binary ? { key: binary.key, key_base64: binary.key_base64, value: binary.value, value_base64: binary.value_base64 } : { ...(key !== "" && { key }), value };
-    const body = JSON.stringify({ ...content, headers: parseHeaders(headers) });
+    const body = JSON.stringify(messageOf(draft));
     const began = performance.now();
     const response = await request(topicPath(topic, "/messages"), { method: "POST", headers: { "content-type": "application/x-ndjson" }, body });
     const ms = performance.now() - began;
     const { acks: [ack] } = await response.json();
     const path = (response.headers.get("hcube-path") ?? "").split(">").filter(Boolean);
-    /** @type {import("./types.d.ts").Topic} */
-    const { partitions } = await (await request(topicPath(topic))).json();
-    const replicas = partitions[ack.partition]?.replicas.map(({ label }) => label).filter((label) => label !== path.at(-1)) ?? [];
-    journey = { id: (journey?.id ?? 0) + 1, path, replicas, ack, acknowledged: response.headers.get("hcube-ack") ?? "", ms };
+    // The message is stored, even if its replicas cannot be read.
+    /** @type {{ replicas: string[] }} */
+    const route = await get(`/v1/cluster/route/${encodeURIComponent(topic)}?partition=${ack.partition}`).catch(() => ({ replicas: [] }));
+    const replicas = route.replicas.filter((label) => label !== path.at(-1));
+    journey = { id: (journey?.id ?? 0) + 1, topic, path, replicas, ack, acknowledged: response.headers.get("hcube-ack") ?? "", ms };
   } catch (failed) {
     error = /** @type {Error} */ (failed).message;
   }
-  isSending = false;
+  isBusy = false;
   redraw();
 }
 
-function form() {
-  /** @param {(text: string) => void} change */
-  const typed = (change) => (/** @type {any} */ event) => change(event.target.value);
+/** @param {string} topic */
+function form(topic) {
   const submit = (/** @type {Event} */ event) => {
     event.preventDefault();
-    publish();
+    publish(topic);
   };
-  const names = (topics.value ?? []).map(({ name }) => name);
+  const names = userTopics().map(({ name }) => name).filter((name) => name.includes(topic)).slice(0, SUGGESTIONS_MAX);
+  // A text area turns carriage returns into line feeds. The draft keeps them until the value is edited.
+  const shownValue = draft.value.replace(/\r\n?/g, "\n");
   return h("form", { class: "card publish", onsubmit: submit },
-    h("label", { for: "topic" }, "Topic"),
-    h("select", { id: "topic", value: topic, onchange: typed((name) => (location.hash = address(["publish", name]))) },
-      [...new Set([...(topic ? [topic] : []), ...names])].map((name) => h("option", { value: name }, name))),
-    binary ? h("p", { class: "hint" }, "Binary data, published unchanged: ", h("code", {}, keyText(binary) ?? "", " ", preview(binary).map(({ text }) => text).join("").slice(0, 90))) : [
-      h("label", { for: "key" }, "Key ", h("small", {}, "messages with the same key stay in order")),
-      h("input", { id: "key", value: key, autocomplete: "off", spellcheck: "false", oninput: typed((text) => (key = text)) }),
-      h("label", { for: "value" }, "Value"),
-      h("textarea", { id: "value", rows: 7, value, spellcheck: "false", oninput: typed((text) => (value = text)) }),
-    ],
-    h("label", { for: "headers" }, "Headers ", h("small", {}, "one a line: name: value")),
-    h("textarea", { id: "headers", rows: 2, value: headers, spellcheck: "false", oninput: typed((text) => (headers = text)) }),
+    field(target, "topic", "Topic", { list: "topics" }),
+    h("datalist", { id: "topics" }, names.map((name) => h("option", { value: name }))),
+    h("div", { class: "fields" },
+      choice(draft, "keyForm", "Key as", [["text", "text"], ["base64", "bytes in base64"]]),
+      choice(draft, "valueForm", "Value as", [["text", "text"], ["base64", "bytes in base64"], ["null", "null"]])),
+    field(draft, "key", "Key", { hint: "messages with the same key stay in order", placeholder: draft.keepsEmptyKey ? "empty" : "none" }),
+    draft.valueForm !== "null" && field(draft, "value", "Value", { rows: 6, value: shownValue, hint: shownValue !== draft.value && "an edit removes its carriage returns" }),
+    field(draft, "headers", "Headers", { rows: 3, hint: "one a line; bytes as name: base64:AAE=", placeholder: "name: value" }),
     error !== "" && h("p", { class: "failure", role: "alert" }, error),
-    may("publish", topic) ? h("button", { class: "primary", disabled: isSending }, "Publish") : h("p", { class: "failure" }, `You may not publish to ${topic}.`));
+    topics.value?.has(topic) && may("publish", topic) === false ? h("p", { class: "failure" }, `You may not publish to ${topic}.`)
+      : h("button", { key: "publish", class: "primary", disabled: isBusy || topic === "" }, "Publish"));
 }
 
 function result() {
   if (!journey) return h("p", { class: "hint" }, "Publish a message, and see its way to the leader and to the other replicas.");
-  const { path, replicas, ack: { partition, offset }, ms, acknowledged } = journey;
-  const isSynced = acknowledged.includes("fsync");
+  const { topic, path, ack: { partition, offset }, ms, acknowledged } = journey;
+  const voters = /replicas=(\d+)/.exec(acknowledged)?.[1];
   return h("div", { class: "result", role: "status" },
     h("p", {}, "Stored as ", h("a", { href: address(["topics", topic, partition, offset]) }, `${partition}:${offset}`), ` in ${Math.max(1, Math.round(ms))} ms`,
-      isSynced && `. A majority of ${replicas.length + 1} replicas has it on disk.`),
+      acknowledged.includes("fsync") && (voters === "1" ? ". The only replica has it on disk." : `. A majority of ${voters} replicas has it on disk.`)),
     h("p", { class: "way mono" }, path.join(" › "), h("small", {}, path.length === 1 ? " this peer is the leader" : " the last one is the leader")));
 }
 
 export default {
-  title: () => `Publish to ${topic || "a topic"}`,
-  polls: [topics],
+  title: () => `Publish to ${target.topic || "a topic"}`,
   /** @param {import("./router.js").Route} route */
   open({ parts, query }) {
-    topic = parts[1] ?? topics.value?.[0]?.name ?? "";
-    [error, journey, binary] = ["", null, null];
+    target.topic = parts[1] ?? null;
+    [error, journey] = ["", null];
     const again = query.get("again");
-    if (again) fill(again);
+    if (again && parts[1]) fill(parts[1], again);
   },
   close() {
-    [key, value, headers, journey, binary] = ["", "", "", null, null];
+    [draft, journey] = [emptyDraft(), null];
   },
   draw() {
-    topic ||= topics.value?.[0]?.name ?? "";
-    if (!topic && topics.value) return empty("There is no topic to publish to", h("a", { href: "#/topics" }, "Create the first one"));
+    target.topic ??= userTopics()[0]?.name ?? null;
+    if (target.topic === null && topics.value) return empty("There is no topic to publish to", h("a", { href: "#/topics" }, "Create the first one"));
+    const topic = target.topic?.trim() ?? "";
     const state = cluster.value;
     const scene = state && clusterScene(state);
     if (scene && journey) {
@@ -137,6 +125,6 @@ export default {
     }
     return h("div", {},
       h("div", { class: "heading" }, h("h1", {}, h("a", { href: topic ? address(["topics", topic]) : "#/topics" }, topic || "Topics"), " / publish")),
-      h("div", { class: "columns reversed" }, form(), h("div", { class: "picture" }, result(), scene && picture(scene))));
+      h("div", { class: "columns reversed" }, form(topic), h("div", { class: "picture" }, result(), scene && picture(scene))));
   },
 };

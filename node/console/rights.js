@@ -3,23 +3,25 @@
 import { get } from "./api.js";
 import { redraw } from "./redraw.js";
 
-/** @type {Map<string, boolean>} */
+/** The pause after a failed question, in milliseconds. */
+const RETRY_MS = 2000;
+
+/** `undefined` while the peer is asked. @type {Map<string, boolean | undefined>} */
 const known = new Map();
 
 /**
- * Whether something is allowed. Until the peer has answered, it is taken for allowed.
+ * Whether something is allowed, or `undefined` until the peer has answered.
  * @param {"publish" | "subscribe" | "create" | "delete"} verb
  * @param {string} topic
  */
 export function may(verb, topic) {
   const question = `verb=${verb}&topic=${encodeURIComponent(topic)}`;
-  const answer = known.get(question);
-  if (answer === undefined) {
-    known.set(question, true);
+  if (!known.has(question)) {
+    known.set(question, undefined);
     get(`/v1/access?${question}`).then(({ allowed }) => {
       known.set(question, allowed);
-      if (!allowed) redraw();
-    }, () => known.delete(question));
+      redraw();
+    }, () => setTimeout(() => known.delete(question), RETRY_MS));
   }
-  return answer ?? true;
+  return known.get(question);
 }

@@ -30,3 +30,17 @@ export function address(parts, query = {}) {
   const text = new URLSearchParams(values.map(([name, value]) => [name, String(value)])).toString();
   return `#/${parts.map((part) => encodeURIComponent(part)).join("/")}${text && `?${text}`}`;
 }
+
+/** @param {Pick<import("./types.d.ts").Group, "kind" | "topic" | "group">} group */
+export function groupAddress({ kind, topic, group }) {
+  return address([kind === "kafka" ? "kafka-groups" : "groups", topic, group]);
+}
+
+/**
+ * Changes values in the query of the current address. The view stays open.
+ * @param {Record<string, string | number | null>} changes
+ */
+export function setQuery(changes) {
+  const { parts, query } = parse(location.hash);
+  history.replaceState(null, "", address(parts, { ...Object.fromEntries(query), ...changes }));
+}

@@ -1,7 +1,8 @@
 // The live tail of a topic. It passes messages on ten times a second, and leaves messages out before it slows the tab or the peer.
 
-import { get, request, topicPath } from "./api.js";
+import { get, messagesPath, request } from "./api.js";
 import { History } from "./history.js";
+import { redraw } from "./redraw.js";
 import { EventParser } from "./sse.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
@@ -16,6 +17,8 @@ const NEWEST = 200;
 export class Tail {
   /** Why the last connection ended. @type {Error | null} */
   error = null;
+  /** Whether the peer has accepted the subscription once. */
+  isConnected = false;
   /** The data of events that were not parsed yet. @type {string[]} */
   #waiting = [];
   #isEnded = false;
@@ -33,7 +36,7 @@ export class Tail {
    */
   constructor(topic, partition, cursor, next, receive) {
     this.topic = topic;
-    this.path = topicPath(topic, `/messages?${partition === null ? "" : `partition=${partition}&`}from=`);
+    this.partition = partition;
     this.cursor = cursor;
     this.next = next;
     this.receive = receive;
@@ -76,8 +79,10 @@ export class Tail {
 
   async #read() {
     const headers = { accept: "text/event-stream" };
-    const response = await request(this.path + encodeURIComponent(this.cursor), { headers, signal: this.#abort.signal });
+    const response = await request(messagesPath(this.topic, { partition: this.partition, from: this.cursor }), { headers, signal: this.#abort.signal });
     this.error = null;
+    this.isConnected = true;
+    redraw();
     const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
     const [parser, decoder] = [new EventParser(), new TextDecoder()];
     for (;;) {
@@ -96,7 +101,7 @@ export class Tail {
   async #skip() {
     this.#abort.abort();
     this.#flush();
-    const end = await get(`${this.path}latest&limit=1`);
+    const end = await get(messagesPath(this.topic, { partition: this.partition, from: "latest", limit: 1 }));
     const missing = end.high_watermarks.map((/** @type {{ partition: number, high_watermark: number }} */ one) =>
       ({ partition: one.partition, start: this.next.get(one.partition) ?? 0, end: one.high_watermark }));
     this.#pass((await new History(this.topic, missing).next(NEWEST)).reverse());

@@ -1,93 +1,60 @@
 // The list of topics, with their messages and rates.
 
-import { groups as allGroups, topics } from "./data.js";
+import { topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, rate } from "./format.js";
-import { command, empty, failure, sparkline } from "./parts.js";
-import { redraw } from "./redraw.js";
+import { count, counted, listed, retentionText } from "./format.js";
+import { allGroups, areKafkaGroupsKnown } from "./group-data.js";
+import { command, empty, loading, notices, rateCell, staleNotice, unknown } from "./parts.js";
 import { address } from "./router.js";
+import { listFilter, listFilterField, table } from "./table.js";
+import { createTopic } from "./topic-dialogs.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
 
-/** @typedef {import("./types.d.ts").TopicSummary} TopicSummary */
+/** @typedef {import("./topic-figures.js").TopicRow} TopicRow */
 
-/** Samples of each topic for its rate and line. */
-const SAMPLES_MAX = 40;
-/** Topics in the list. The filter finds the others. */
-const ROWS_MAX = 500;
-
-/** The number of messages ever published, at several times. @type {Map<string, { at: number, total: number }[]>} */
-const samples = new Map();
-let filter = "";
-
-/** @param {TopicSummary} topic */
-function published({ offsets }) {
-  return (offsets ?? []).reduce((sum, { high_watermark: end }) => sum + end, 0);
-}
-
-/** Takes one sample of each topic from the newest list. */
-function sample() {
-  for (const topic of topics.value ?? []) {
-    const taken = samples.get(topic.name) ?? [];
-    if (taken.at(-1)?.at === topics.at) return;
-    taken.push({ at: topics.at, total: published(topic) });
-    samples.set(topic.name, taken.slice(-SAMPLES_MAX));
-  }
-}
-
-/**
- * Messages a second between each two samples.
- * @param {{ at: number, total: number }[]} taken
- */
-export function rates(taken) {
-  return taken.slice(1).map(({ at, total }, index) => Math.max(0, (total - taken[index].total) / ((at - taken[index].at) / 1000)));
-}
-
-/** @param {TopicSummary} topic */
-function row(topic) {
-  const { name, partitions, retention, offsets = [] } = topic;
-  const groups = topic.groups + (allGroups.value ?? []).filter((group) => group.kind === "kafka" && group.topic === name).length;
-  const stored = offsets.reduce((sum, { start_offset: start, high_watermark: end }) => sum + end - start, 0);
-  const speeds = rates(samples.get(name) ?? []);
-  const kept = [retention.age_ms !== null && duration(retention.age_ms / 1000), retention.bytes !== null && bytes(retention.bytes)].filter(Boolean);
-  return h("tr", { key: name },
-    h("th", { scope: "row" }, h("a", { href: address(["topics", name]) }, name)),
-    h("td", { class: "number", "data-label": "Messages" }, count(stored)),
-    h("td", { class: "number rate", "data-label": "Published" }, sparkline(speeds), h("span", {}, speeds.length ? rate(speeds.at(-1) ?? 0) : "")),
-    h("td", { class: "number", "data-label": "Partitions" }, count(partitions)),
-    h("td", { class: "number", "data-label": "Groups" }, groups > 0 ? h("a", { href: address(["groups", name]) }, count(groups)) : "0"),
-    h("td", { "data-label": "Kept" }, kept.length ? kept.join(", ") : "for ever"));
+/** @returns {import("./table.js").Column<TopicRow>[]} */
+function columns() {
+  /** @type {Map<string, number>} */
+  const ofKafka = new Map();
+  for (const { kind, topic } of allGroups()) if (kind === "kafka") ofKafka.set(topic, (ofKafka.get(topic) ?? 0) + 1);
+  /** @param {TopicRow} topic */
+  const groupsOf = ({ name, groups }) => groups + (ofKafka.get(name) ?? 0);
+  /** @param {TopicRow} topic */
+  const groupsCell = (topic) => {
+    if (groupsOf(topic) === 0) return areKafkaGroupsKnown() ? "0" : unknown();
+    return h("a", { href: address(["groups", topic.name]) }, count(groupsOf(topic)), !areKafkaGroupsKnown() && " or more");
+  };
+  /** @param {TopicRow} topic */
+  const partitionsCell = ({ name, partitions, down }) =>
+    h("a", { href: address(["topics", name, "details"]), class: down.length > 0 && "bad" }, down.length > 0 ? `${count(down.length)} of ${count(partitions)} down` : count(partitions));
+  return [
+    { title: "Topic", value: ({ name }) => name, cell: ({ name }) => h("a", { href: address(["topics", name]) }, name) },
+    { title: "Messages", isNumber: true, value: ({ stored }) => stored, cell: ({ stored }) => (stored === null ? unknown() : count(stored)) },
+    { title: "Published", isNumber: true, value: ({ rates }) => rates.at(-1) ?? null, cell: ({ rates, stored }) => rateCell(rates, stored !== null) },
+    { title: "Partitions", isNumber: true, value: ({ partitions }) => partitions, cell: partitionsCell },
+    { title: "Groups", isNumber: true, isMinor: true, value: groupsOf, cell: groupsCell },
+    { title: "Kept", isMinor: true, value: ({ retention }) => retention.age_ms ?? Infinity, cell: ({ retention }) => retentionText(retention) },
+  ];
 }
 
 export default {
   title: () => "Topics",
-  polls: [topics],
-  /** @param {import("./router.js").Route} route */
-  open({ query }) {
-    filter = query.get("filter") ?? "";
-  },
-  close() {
-    samples.clear();
-  },
+  open() {},
   draw() {
-    sample();
-    const all = topics.value;
-    if (!all) return topics.error ? failure(topics.error) : h("p", { class: "loading" }, "Reading the topics ...");
-    if (all.length === 0) {
-      return empty("There are no topics yet", h("p", {}, "Create the first one:"), command("hcube topic create orders --partitions 4"), command("hcube publish orders 'one book'"));
-    }
-    const found = all.filter(({ name }) => name.toLowerCase().includes(filter.toLowerCase()));
+    if (!topics.value) return loading(topics, "Reading the topics ...");
+    const all = userTopics();
+    const create = h("button", { type: "button", class: "primary", onclick: createTopic }, "Create a topic");
+    if (all.length === 0) return [staleNotice(topics), empty("There are no topics yet", h("p", {}, create), h("p", {}, "Or in a terminal:"), command("hcube topic create orders --partitions 4"))];
+    const filter = listFilter();
+    const found = all.filter(({ name }) => name.toLowerCase().includes(filter));
+    const down = all.filter((topic) => topic.down.length > 0).map(({ name }) => name);
     return h("div", { class: "list" },
-      h("div", { class: "heading" },
-        h("h1", {}, "Topics"),
-        h("input", { type: "search", "aria-label": "Filter topics", placeholder: "Filter   /", value: filter, oninput: (/** @type {any} */ event) => {
-          filter = event.target.value;
-          history.replaceState(null, "", address(["topics"], { filter }));
-          redraw();
-        } })),
-      h("table", {},
-        h("thead", {}, h("tr", {}, ["Topic", "Messages", "Published", "Partitions", "Groups", "Kept"].map((name, index) =>
-          h("th", { scope: "col", class: index > 0 && index < 5 ? "number" : null }, name)))),
-        h("tbody", {}, found.slice(0, ROWS_MAX).map(row))),
+      h("div", { class: "heading" }, h("h1", {}, "Topics ", h("small", {}, count(all.length))), listFilterField("Filter topics"), create),
+      staleNotice(topics),
+      notices(down.length > 0 ? [`Partitions of ${counted(down.length, "topic")} have no leader, so their messages cannot be counted: ${listed(down)}.`] : []),
+      table({ label: "Topics", columns: columns(), rows: found, key: ({ name }) => name }),
       found.length === 0 && h("p", { class: "hint" }, `No topic contains “${filter}”.`),
-      found.length > ROWS_MAX && h("p", { class: "hint" }, `${count(ROWS_MAX)} of ${count(found.length)} topics. Filter to find the others.`));
+      topics.value.has(INTERNAL_TOPIC) && h("p", { class: "hint" },
+        "hcube keeps the positions of Kafka's groups in an ", h("a", { href: address(["topics", INTERNAL_TOPIC, "details"]) }, "internal topic"), "."));
   },
 };

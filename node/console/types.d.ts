@@ -59,33 +59,56 @@ export interface Plan {
   labels: string[];
   edges_added: [string, string][];
   edges_removed: [string, string][];
-  moves: { slot: number; add: string[]; remove: string[]; leader: string | null; bytes: number }[];
+  moves: { slot: number; add: string[]; remove: string[]; leader: string | null; bytes: number | null }[];
   bytes_total: number;
 }
 
+export interface Disk {
+  label: string;
+  message_bytes: number;
+  free_bytes: number | null;
+  total_bytes: number | null;
+  full: boolean;
+}
+
+/** Both are `null` while the partition has no leader. */
 export interface Offsets {
-  start_offset: number;
-  high_watermark: number;
+  start_offset: number | null;
+  high_watermark: number | null;
+}
+
+export interface Retention {
+  age_ms: number | null;
+  bytes: number | null;
 }
 
 export interface TopicSummary {
   name: string;
+  id: string;
   partitions: number;
   owner: string;
-  retention: { age_ms: number | null; bytes: number | null };
+  retention: Retention;
   groups: number;
   offsets?: Offsets[];
 }
 
 export interface Topic {
   name: string;
+  id: string;
+  owner?: string;
+  retention: Retention;
+  read_replicas: number;
+  max_message_bytes?: number;
+  settings?: Record<string, string>;
   partitions: ({
     partition: number;
     slot: number;
     leader: string | null;
-    replicas: { label: string; in_sync: boolean; votes: boolean }[];
+    replicas: { label: string; in_sync: boolean | null; votes: boolean }[];
   } & Offsets)[];
 }
+
+export type HeaderValue = string | { base64: string };
 
 export interface Message {
   partition: number;
@@ -93,7 +116,7 @@ export interface Message {
   timestamp_ms: number;
   key?: string;
   key_base64?: string;
-  headers: Record<string, string>;
+  headers: Record<string, HeaderValue | HeaderValue[]>;
   value?: string;
   value_base64?: string;
 }
@@ -116,24 +139,26 @@ export interface Lag {
 export interface Group extends Lag {
   topic: string;
   group: string;
-  /** Groups of Kafka clients have no leases, and no retries or dead messages. `in_flight` is then the number of consumers. */
+  /** Groups of Kafka clients have no leases, and no retries or dead messages. */
   kind?: "kafka";
+  members?: number;
+  consumers?: { member_id: string; client_id: string; instance_id?: string; host: string; partitions: number[] }[];
   /** The name of a group of Kafka clients, if `group` is only its alias. */
   name?: string;
   without_commit?: number;
   order?: "partition" | "none";
   lease_ms?: number;
   attempts?: number;
-  partitions: { partition: number; position?: number; high_watermark: number; lag?: number; without_commit?: number; consumer?: string }[];
+  partitions: { partition: number; position?: number; high_watermark: number; lag?: number; lag_seconds?: number; without_commit?: number; consumer?: string }[];
 }
 
-export interface KafkaGroup {
-  topic: string;
-  group: string;
-  members: number;
-  lag: number;
-  lag_seconds: number;
-  partitions: Group["partitions"];
+export interface Delivery {
+  partition: number;
+  offset: number;
+  count: number;
+  in_flight: boolean;
+  failures: number;
+  remaining_ms: number;
 }
 
 export interface DeadMessage extends Message {

@@ -1,0 +1,115 @@
+// The consumer groups of both kinds, for the views that list them. They are read as long as the page is open.
+
+import { get, inParallel, topicPath } from "./api.js";
+import { compareNames } from "./compare.js";
+import { downPartitions, topics, userTopics } from "./data.js";
+import { counted, duration, listed } from "./format.js";
+import { addSample } from "./lag.js";
+import { Poll } from "./poll.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
+
+/** @typedef {import("./types.d.ts").Group} Group */
+/** @typedef {Group & { samples: import("./lag.js").Sample[] }} SampledGroup */
+/** With `isKnown` false, the figures are old and must not be shown. @typedef {SampledGroup & { isKnown: boolean }} GroupRow */
+/** @typedef {{ groups: SampledGroup[], at: number, hasFailed: boolean }} TopicGroups */
+
+/** Topics whose groups are read in one turn. */
+const TOPICS_PER_TURN = 100;
+
+/** Identifies a group, because groups of both kinds can have the same name. @param {Pick<Group, "kind" | "topic" | "group">} group */
+export function keyOf({ kind, topic, group }) {
+  return `${kind ?? "hcube"} ${topic}/${group}`;
+}
+
+/** A group of Kafka clients in the form of the others. @param {any} group @returns {Group} */
+export function fromKafka(group) {
+  return { ...group, kind: "kafka", in_flight: 0, retrying: 0, dead: 0, expired: 0 };
+}
+
+/**
+ * @param {Group[]} read
+ * @param {SampledGroup[]} before
+ * @returns {SampledGroup[]}
+ */
+function sampled(read, before) {
+  const samples = new Map(before.map((group) => [keyOf(group), group.samples]));
+  return read.map((group) => ({ ...group, samples: addSample(samples.get(keyOf(group)) ?? [], group, performance.now()) }));
+}
+
+/** The groups of hcube's own clients by topic. The topics that were read longest ago come next. @type {Poll<Map<string, TopicGroups>>} */
+const own = new Poll(async (_, last) => {
+  if (!topics.value) return undefined;
+  const used = userTopics().filter((topic) => topic.groups > 0);
+  const read = new Map(used.map(({ name }) => [name, last?.get(name) ?? { groups: [], at: 0, hasFailed: false }]));
+  // A request for a topic without a leader would hold one of the browser's few connections until its timeout.
+  const due = [...read].filter(([name]) => downPartitions(name).length === 0).sort(([, a], [, b]) => a.at - b.at);
+  await inParallel(due.slice(0, TOPICS_PER_TURN), async ([name, before]) => {
+    const found = await get(topicPath(name, "/groups")).catch(() => null);
+    read.set(name, { groups: found ? sampled(found.groups, before.groups) : before.groups, at: performance.now(), hasFailed: !found });
+  });
+  return read;
+}, 2);
+
+/** @type {Poll<SampledGroup[]>} */
+const kafka = new Poll(async (_, last) => {
+  if (downPartitions(INTERNAL_TOPIC).length > 0) throw new Error("some of their coordinators are down");
+  return sampled((await get("/v1/kafka-groups")).groups.map(fromKafka), last ?? []);
+}, 2);
+
+topics.whenRead = () => {
+  if (!own.value) own.refresh();
+};
+
+export const groupPolls = [own, kafka];
+
+export function refreshGroups() {
+  for (const poll of groupPolls) poll.refresh();
+}
+
+/** Whether groups of both kinds were requested at least once. */
+export function areGroupsRead() {
+  return (own.value !== undefined || topics.isStale) && (kafka.value !== undefined || kafka.isStale);
+}
+
+/** The last result of `allGroups`, and the data that it came from. @type {{ inputs: unknown[], rows: GroupRow[] }} */
+let cached = { inputs: [], rows: [] };
+
+/** All groups that were found, in the order of their names. */
+export function allGroups() {
+  const inputs = [own.value, own.isStale, kafka.value, kafka.isStale, topics.value];
+  if (inputs.every((input, index) => input === cached.inputs[index])) return cached.rows;
+  /** @param {SampledGroup[]} groups @param {boolean} isCurrent */
+  const rows = (groups, isCurrent) => groups.map((group) => ({ ...group, isKnown: isCurrent && downPartitions(group.topic).length === 0 }));
+  const all = [...[...(own.value?.values() ?? [])].flatMap(({ groups, hasFailed }) => rows(groups, !hasFailed && !own.isStale)), ...rows(kafka.value ?? [], !kafka.isStale)];
+  cached = { inputs, rows: all.sort((a, b) => compareNames(a.name ?? a.group, b.name ?? b.group)) };
+  return cached.rows;
+}
+
+/** Whether the groups of Kafka clients are all known. */
+export function areKafkaGroupsKnown() {
+  return kafka.current !== undefined;
+}
+
+/**
+ * Sentences about groups whose figures are missing or old.
+ * @param {string} [topic] only those of this topic
+ */
+export function groupGaps(topic) {
+  const read = [...(own.value ?? [])].filter(([name]) => !topic || name === topic);
+  const failed = read.filter(([name, { hasFailed }]) => hasFailed || downPartitions(name).length > 0).map(([name]) => name);
+  const unread = read.filter(([name, { at }]) => at === 0 && downPartitions(name).length === 0).length;
+  const gaps = [];
+  if (topics.error && !own.value) gaps.push(`The groups cannot be read: ${topics.error.message}.`);
+  if (failed.length > 0) gaps.push(`The groups of ${listed(failed)} cannot be read.`);
+  if (kafka.isStale) gaps.push(`The groups of Kafka clients cannot be read: ${kafka.error?.message ?? "there is no response"}.`);
+  if (unread > 0) gaps.push(`The groups of ${counted(unread, "topic")} have not been read yet.`);
+  return gaps;
+}
+
+/** Says how old the figures are, if there are too many topics to read all groups each time. */
+export function groupAgeText() {
+  const times = [...(own.value?.values() ?? [])].map(({ at }) => at).filter((at) => at > 0);
+  if (times.length <= TOPICS_PER_TURN) return "";
+  const oldest = times.reduce((a, b) => Math.min(a, b));
+  return `The topics are read in turns, so figures are up to ${duration((performance.now() - oldest) / 1000)} old. The page of a group is current.`;
+}

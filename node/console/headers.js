@@ -1,0 +1,93 @@
+// Headers of messages. A name can be repeated, and a value can be bytes.
+
+/** @typedef {import("./types.d.ts").Message} Message */
+/** @typedef {import("./types.d.ts").HeaderValue} HeaderValue */
+/** @typedef {[name: string, value: HeaderValue]} Header */
+
+/** Marks an empty value as null. */
+export const NULL_VALUE = "hcube-null-value";
+/** Added by the peer to the messages of Kafka producers. It is not stored. */
+const PRODUCER_TIME = "hcube-producer-time-ms";
+const BASE64 = "base64:";
+
+/** @param {Message} message */
+export function hasNullValue({ value, headers }) {
+  return value === "" && Object.hasOwn(headers, NULL_VALUE);
+}
+
+/**
+ * The time that a Kafka producer gave the message, in milliseconds.
+ * @param {Message} message
+ */
+export function producerTime({ headers }) {
+  const text = [headers[PRODUCER_TIME]].flat().at(-1);
+  return typeof text === "string" && /^-?\d+$/.test(text) ? Number(text) : null;
+}
+
+/**
+ * The stored headers, with one entry for each value.
+ * @param {Message} message
+ * @returns {Header[]}
+ */
+export function storedHeaders({ headers }) {
+  const stored = Object.entries(headers).filter(([name]) => name !== PRODUCER_TIME);
+  return stored.flatMap(([name, values]) => [values].flat().map((value) => /** @type {Header} */ ([name, value])));
+}
+
+/**
+ * The headers of the publisher, without the mark of a null value.
+ * @param {Message} message
+ */
+export function ownHeaders(message) {
+  const isNull = hasNullValue(message);
+  return storedHeaders(message).filter(([name, value]) => !(isNull && name === NULL_VALUE && value === "true"));
+}
+
+/**
+ * Headers in the form of the API.
+ * @param {Header[]} headers
+ * @returns {Message["headers"]}
+ */
+export function headersToJson(headers) {
+  /** @type {Map<string, HeaderValue[]>} */
+  const grouped = new Map(headers.map(([name]) => [name, []]));
+  for (const [name, value] of headers) grouped.get(name)?.push(value);
+  return Object.fromEntries([...grouped].map(([name, values]) => [name, values.length === 1 ? values[0] : values]));
+}
+
+/**
+ * Writes one header a line, so that `parseHeaders` returns the same ones.
+ * @param {Header[]} headers
+ */
+export function formatHeaders(headers) {
+  /** @param {string} text */
+  const isPlain = (text) => text === text.trim() && !/^"|[\u0000-\u001f]/.test(text);
+  return headers.map(([name, value]) => {
+    const left = name !== "" && isPlain(name) && !name.includes(":") ? name : JSON.stringify(name);
+    if (typeof value !== "string") return `${left}: ${BASE64}${value.base64}`;
+    return `${left}: ${isPlain(value) && !value.startsWith(BASE64) ? value : JSON.stringify(value)}`;
+  }).join("\n");
+}
+
+/**
+ * Parses lines of `name: value`. Name and value can be strings of JSON, and `base64:` begins bytes.
+ * @param {string} text
+ * @returns {Header[]}
+ */
+export function parseHeaders(text) {
+  return text.split("\n").filter((line) => line.trim() !== "").map((line) => {
+    const parts = /^\s*("[^"\\]*(?:\\.[^"\\]*)*"\s*|[^:]+):(.*)$/s.exec(line);
+    if (!parts) throw new Error(`“${line}” is no header: write NAME: VALUE`);
+    const value = parts[2].trim();
+    return [unquote(parts[1].trim()), value.startsWith(BASE64) ? { base64: value.slice(BASE64.length) } : unquote(value)];
+  });
+}
+
+/** @param {string} text @returns {string} */
+function unquote(text) {
+  try {
+    return text.startsWith('"') ? JSON.parse(text) : text;
+  } catch {
+    return text;
+  }
+}

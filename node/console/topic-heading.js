@@ -1,0 +1,33 @@
+// The top of the views of a topic: its name, the tabs, and partitions that are down.
+
+import { h } from "./dom.js";
+import { listed, plural } from "./format.js";
+import { may } from "./rights.js";
+import { address } from "./router.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
+
+/**
+ * @param {string} topic
+ * @param {"messages" | "details"} current
+ * @param {import("./dom.js").Child} [buttons]
+ */
+export function topicHeading(topic, current, buttons) {
+  const isInternal = topic === INTERNAL_TOPIC;
+  return h("div", { class: "heading" },
+    h("h1", { class: "tabbed" }, h("a", { href: "#/topics" }, "Topics"), " / ", topic, isInternal && h("small", {}, " internal: the positions of Kafka's groups")),
+    h("div", { class: "tabs" },
+      !isInternal && h("a", { href: address(["topics", topic]), "aria-current": current === "messages" && "page" }, "Messages"),
+      h("a", { href: address(["topics", topic, "details"]), "aria-current": current === "details" && "page" }, "Details")),
+    buttons,
+    !isInternal && may("publish", topic) && h("a", { key: "publish", class: "button primary", href: address(["publish", topic]) }, "Publish"));
+}
+
+/**
+ * @param {number[]} down partitions without a leader
+ * @param {string} effect
+ */
+export function downNotice(down, effect) {
+  if (down.length === 0) return null;
+  const subject = `${plural(down.length, "Partition", "Partitions")} ${listed(down.map(String))} ${plural(down.length, "has", "have")}`;
+  return h("p", { class: "notice", role: "status" }, `${subject} no leader. ${down.length === 1 ? effect.replace("Their", "Its").replace(" them", " it") : effect} `, h("a", { href: "#/problems" }, "What to do"));
+}

@@ -1,0 +1,92 @@
+// The settings of a topic as a form, and the requests that the form stands for.
+
+import { DURATIONS, SIZES, parseAmount, writeAmount } from "./units.js";
+
+/** @typedef {import("./types.d.ts").Topic} Topic */
+/** @typedef {{ partitions: string, age: string, size: string, messageSize: string, others: string }} SettingsForm */
+
+/** Kafka's names of the settings that have fields of their own. */
+const OWN_FIELDS = ["retention.ms", "retention.bytes", "max.message.bytes"];
+
+/** The settings under Kafka's names that have no field of their own. @param {Topic} topic */
+export function otherSettings({ settings = {} }) {
+  return Object.entries(settings).filter(([name]) => !OWN_FIELDS.includes(name));
+}
+
+/**
+ * @param {Topic} [topic] none for a new topic
+ * @returns {SettingsForm}
+ */
+export function settingsForm(topic) {
+  return {
+    partitions: String(topic?.partitions.length ?? 1),
+    age: writeAmount(topic?.retention.age_ms, DURATIONS),
+    size: writeAmount(topic?.retention.bytes, SIZES),
+    messageSize: writeAmount(topic?.max_message_bytes, SIZES),
+    others: topic ? otherSettings(topic).map(([name, value]) => `${name}=${value}`).join("\n") : "",
+  };
+}
+
+/** @param {string} text lines of `name=value` */
+function parseOthers(text) {
+  return new Map(text.split("\n").filter((line) => line.trim() !== "").map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new Error(`“${line}” is no setting: write NAME=VALUE`);
+    const name = line.slice(0, at).trim();
+    if (OWN_FIELDS.includes(name)) throw new Error(`${name} has a field of its own above`);
+    return [name, line.slice(at + 1).trim()];
+  }));
+}
+
+/** @param {string} text */
+function parsePartitions(text) {
+  if (!/^\d+$/.test(text.trim())) throw new Error(`“${text}” is no number of partitions`);
+  return Number(text);
+}
+
+/** The body of the request that creates a topic. @param {SettingsForm} form */
+export function creation({ partitions, age, size, messageSize, others }) {
+  const settings = parseOthers(others);
+  return {
+    partitions: parsePartitions(partitions),
+    retention: { age_ms: parseAmount(age, DURATIONS), bytes: parseAmount(size, SIZES) },
+    max_message_bytes: parseAmount(messageSize, SIZES) ?? undefined,
+    settings: settings.size > 0 ? Object.fromEntries(settings) : undefined,
+  };
+}
+
+/**
+ * The body of the request that changes a topic. It has only the edited fields, so that changes by others remain.
+ * @param {SettingsForm} before
+ * @param {SettingsForm} form
+ */
+export function patch(before, form) {
+  /** @template T @param {keyof SettingsForm} name @param {(text: string) => T} parse */
+  const edited = (name, parse) => (form[name] === before[name] ? undefined : parse(form[name]));
+  const changed = edited("others", (text) => {
+    const old = parseOthers(before.others);
+    const wanted = parseOthers(text);
+    const names = [...new Set([...old.keys(), ...wanted.keys()])].filter((name) => old.get(name) !== wanted.get(name));
+    return Object.fromEntries(names.map((name) => [name, wanted.get(name) ?? null]));
+  });
+  return {
+    partitions: edited("partitions", parsePartitions),
+    retention: { age_ms: edited("age", (text) => parseAmount(text, DURATIONS)), bytes: edited("size", (text) => parseAmount(text, SIZES)) },
+    max_message_bytes: edited("messageSize", (text) => parseAmount(text, SIZES)),
+    settings: changed,
+  };
+}
+
+/**
+ * What a change does that cannot be undone.
+ * @param {Topic} topic
+ * @param {ReturnType<typeof patch>} change
+ */
+export function consequences({ partitions, retention }, change) {
+  /** @param {number | null | undefined} wanted @param {number | null} current */
+  const isLower = (wanted, current) => typeof wanted === "number" && wanted < (current ?? Infinity);
+  const found = [];
+  if ((change.partitions ?? 0) > partitions.length) found.push("Many keys move to another partition, so their order is lost once. Partitions cannot be removed.");
+  if (isLower(change.retention.age_ms, retention.age_ms) || isLower(change.retention.bytes, retention.bytes)) found.push("Messages beyond the new retention are deleted for good.");
+  return found;
+}
