@@ -108,9 +108,10 @@ export function messagesPath(topic, query) {
  * @template T, R
  * @param {T[]} items
  * @param {(item: T) => Promise<R>} run
+ * @param {number} [atOnce]
  * @returns {Promise<R[]>}
  */
-export async function inParallel(items, run) {
+export async function inParallel(items, run, atOnce = REQUESTS_MAX) {
   /** @type {R[]} */
   const results = new Array(items.length);
   let next = 0;
@@ -120,6 +121,6 @@ export async function inParallel(items, run) {
       results[index] = await run(items[index]);
     }
   };
-  await Promise.all(Array.from({ length: Math.min(REQUESTS_MAX, items.length) }, worker));
+  await Promise.all(Array.from({ length: Math.min(atOnce, items.length) }, worker));
   return results;
 }

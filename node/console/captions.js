@@ -33,11 +33,12 @@ export function crosses([from, to], middle, { width, height }) {
 export function placeCaptions(peers, edges, { radius, width }) {
   /** @type {Point[]} */
   const taken = [];
+  const far = radius + 15;
+  const beside = radius + 45;
+  // The places around a peer, beginning with the preferred ones.
+  const offsets = [[0, far], [24, far], [46, far], [62, far - 14], [beside, 18], [beside, 0], [46, far + 12], [beside, far]].flatMap(([x, y]) => [[x, y], [-x, y], [x, -y], [-x, -y]]);
   return peers.map((peer) => {
     const up = peer.isUpper ? -1 : 1;
-    const far = radius + 15;
-    const beside = radius + 45;
-    const offsets = [[0, far], [0, -far], [-46, far], [46, far], [-46, -far], [46, -far], [-beside, 0], [beside, 0], [-beside, 18], [beside, 18], [-beside, -18], [beside, -18]];
     /** @param {Point} offset */
     const cost = (offset) => {
       const middle = { x: peer.x + offset.x, y: peer.y + offset.y };

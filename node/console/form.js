@@ -1,13 +1,14 @@
 // Fields of forms. Each edits one property of an object.
 
 import { h } from "./dom.js";
-import { redraw } from "./redraw.js";
+import { drawNow } from "./redraw.js";
 
 /** @param {Record<string, any>} state @param {string} name */
 function bound(state, name) {
   const change = (/** @type {any} */ event) => {
     state[name] = event.target.value;
-    redraw();
+    // At once, because Enter has no effect while the button of the form is still disabled.
+    drawNow();
   };
   return { id: name, value: state[name], oninput: change };
 }

@@ -2,7 +2,7 @@
 
 import { get, inParallel, topicPath } from "./api.js";
 import { compareNames } from "./compare.js";
-import { downPartitions, topics, userTopics } from "./data.js";
+import { cluster, downPartitions, topics, userTopics } from "./data.js";
 import { counted, duration, listed } from "./format.js";
 import { addSample } from "./lag.js";
 import { Poll } from "./poll.js";
@@ -15,6 +15,8 @@ import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** Topics whose groups are read in one turn. */
 const TOPICS_PER_TURN = 100;
+/** Requests at a time. The other connections of the browser remain for the open view. */
+const REQUESTS_MAX = 2;
 
 /** Identifies a group, because groups of both kinds can have the same name. @param {Pick<Group, "kind" | "topic" | "group">} group */
 export function keyOf({ kind, topic, group }) {
@@ -39,6 +41,7 @@ function sampled(read, before) {
 /** The groups of hcube's own clients by topic. The topics that were read longest ago come next. @type {Poll<Map<string, TopicGroups>>} */
 const own = new Poll(async (_, last) => {
   if (!topics.value) return undefined;
+  if (cluster.value?.metadata.leader === null) throw new Error("the metadata has no leader");
   const used = userTopics().filter((topic) => topic.groups > 0);
   const read = new Map(used.map(({ name }) => [name, last?.get(name) ?? { groups: [], at: 0, hasFailed: false }]));
   // A request for a topic without a leader would hold one of the browser's few connections until its timeout.
@@ -46,7 +49,7 @@ const own = new Poll(async (_, last) => {
   await inParallel(due.slice(0, TOPICS_PER_TURN), async ([name, before]) => {
     const found = await get(topicPath(name, "/groups")).catch(() => null);
     read.set(name, { groups: found ? sampled(found.groups, before.groups) : before.groups, at: performance.now(), hasFailed: !found });
-  });
+  }, REQUESTS_MAX);
   return read;
 }, 2);
 
@@ -68,7 +71,7 @@ export function refreshGroups() {
 
 /** Whether groups of both kinds were requested at least once. */
 export function areGroupsRead() {
-  return (own.value !== undefined || topics.isStale) && (kafka.value !== undefined || kafka.isStale);
+  return (own.value !== undefined || own.isStale || topics.isStale) && (kafka.value !== undefined || kafka.isStale);
 }
 
 /** The last result of `allGroups`, and the data that it came from. @type {{ inputs: unknown[], rows: GroupRow[] }} */
@@ -99,7 +102,7 @@ export function groupGaps(topic) {
   const failed = read.filter(([name, { hasFailed }]) => hasFailed || downPartitions(name).length > 0).map(([name]) => name);
   const unread = read.filter(([name, { at }]) => at === 0 && downPartitions(name).length === 0).length;
   const gaps = [];
-  if (topics.error && !own.value) gaps.push(`The groups cannot be read: ${topics.error.message}.`);
+  if (own.isStale || (topics.isStale && !own.value)) gaps.push(`The groups cannot be read: ${(own.error ?? topics.error)?.message ?? "there is no response"}.`);
   if (failed.length > 0) gaps.push(`The groups of ${listed(failed)} cannot be read.`);
   if (kafka.isStale) gaps.push(`The groups of Kafka clients cannot be read: ${kafka.error?.message ?? "there is no response"}.`);
   if (unread > 0) gaps.push(`The groups of ${counted(unread, "topic")} have not been read yet.`);

@@ -17,7 +17,7 @@ import { compareNames } from "./compare.js";
 /** The topic in which hcube keeps the positions of Kafka's groups. */
 export const INTERNAL_TOPIC = "hcube.kafka-groups";
 /** Rates that are kept for a line. */
-export const RATES_MAX = 40;
+const RATES_MAX = 40;
 
 /**
  * @param {Offsets[]} offsets
@@ -58,7 +58,7 @@ export function topicRows(summaries, before, at) {
 }
 
 /**
- * The sums over topics.
+ * The rates of all topics together.
  * @param {TopicRow[]} rows
  */
 export function totals(rows) {
@@ -66,5 +66,5 @@ export function totals(rows) {
   const length = measured.reduce((most, { rates }) => Math.max(most, rates.length), 0);
   const rates = Array.from({ length }, (_, index) => measured.reduce((sum, row) => sum + (row.rates.at(index - length) ?? 0), 0));
   const isKnown = rows.every(({ down }) => down.length === 0);
-  return { stored: isKnown ? rows.reduce((sum, { stored }) => sum + (stored ?? 0), 0) : null, rates: isKnown ? rates : [], isKnown };
+  return { rates: isKnown ? rates : [], isKnown };
 }

@@ -36,6 +36,15 @@ test("the page asks for a token and keeps it for the tab", async () => {
   await page.getByText("one book").waitFor();
   await page.reload();
   await page.getByText("one book").waitFor();
+  await page.getByRole("link", { name: "Details" }).click();
+  await page.getByRole("link", { name: "Partition 0" }).waitFor();
+  await page.getByRole("link", { name: "Topics" }).first().click();
+  await page.getByRole("button", { name: "Create a topic" }).click();
+  await page.getByLabel("Name").fill("other");
+  await page.getByText("You may not create other").waitFor();
+  await page.goBack();
+  await page.getByRole("link", { name: "Partition 0" }).waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Change|Purge|Delete)/ }).count(), 0);
   assert.deepEqual(errors, []);
   await page.context().close();
 });
@@ -49,6 +58,11 @@ test("hcube console needs no token in the page", async () => {
   await page.getByRole("article", { name: "Message 0:0" }).getByText("one book").waitFor();
   await hypercube.hcube("publish", "orders", "two pens");
   await page.getByText("two pens").waitFor();
+  await page.getByRole("link", { name: "Details" }).click();
+  await page.getByRole("button", { name: "Delete" }).click();
+  await page.getByLabel("Type the name").fill("orders");
+  await page.keyboard.press("Enter");
+  await page.getByText("There are no topics yet").waitFor();
   const { origin } = new URL(url);
   assert.equal((await fetch(`${origin}/v1/topics`)).status, 404, "without the secret in the path");
   assert.deepEqual(errors, []);

@@ -1,12 +1,11 @@
 // A local hypercube and a browser for the tests of the console.
 //
-// HCUBE_BIN names the command. With HCUBE_CONSOLE_FILES=1, the files in node/console are served without a build.
+// HCUBE_BIN names the command. With HCUBE_CONSOLE_FILES=1, the files in node/console are served without a build. HCUBE_CONSOLE_PORT
+// is the first port to try.
 
-import { Buffer } from "node:buffer";
 import { execFile } from "node:child_process";
-import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
-import { connect, createServer } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -61,32 +60,15 @@ export class Hypercube {
     const headers = { "content-type": "application/x-ndjson" };
     const response = await fetch(`http://127.0.0.1:${this.port}/v1/topics/${topic}/messages`, { method: "POST", headers, body });
     if (!response.ok) throw new Error(await response.text());
-  }
-
-  /** @param {string} path @param {object} body */
-  async post(path, body) {
-    const headers = { "content-type": "application/json" };
-    const response = await fetch(`http://127.0.0.1:${this.port}${path}`, { method: "POST", headers, body: JSON.stringify(body) });
-    if (!response.ok) throw new Error(await response.text());
     return /** @type {any} */ (await response.json());
   }
 
-  /** Commits an offset in partition 0 as a Kafka client. @param {string} topic @param {string} group @param {number} offset */
-  async commit(topic, group, offset) {
-    const number = (/** @type {number} */ bytes, /** @type {number} */ value) =>
-      Buffer.from(BigInt.asUintN(8 * bytes, BigInt(value)).toString(16).padStart(2 * bytes, "0"), "hex");
-    const text = (/** @type {string} */ value) => Buffer.concat([number(2, Buffer.byteLength(value)), Buffer.from(value)]);
-    const request = Buffer.concat([
-      // OffsetCommit in version 2, from a client that is no member.
-      number(2, 8), number(2, 2), number(4, 0), text("test"), text(group), number(4, -1), text(""), number(8, -1),
-      number(4, 1), text(topic), number(4, 1), number(4, 0), number(8, offset), text(""),
-    ]);
-    const socket = connect(this.port, "127.0.0.1");
-    socket.write(Buffer.concat([number(4, request.length), request]));
-    const [response] = await once(socket, "data");
-    socket.destroy();
-    const code = response.readInt16BE(response.length - 2);
-    if (code !== 0) throw new Error(`the commit has failed with error ${code}`);
+  /** @param {string} method @param {string} path @param {object} [body] */
+  async send(method, path, body) {
+    const headers = { "content-type": "application/json" };
+    const response = await fetch(`http://127.0.0.1:${this.port}${path}`, { method, headers, body: JSON.stringify(body) });
+    if (!response.ok) throw new Error(await response.text());
+    return /** @type {any} */ (await response.json());
   }
 
   async stop() {
@@ -103,7 +85,7 @@ async function freePorts(count) {
     const server = createServer().once("error", () => resolve(false));
     server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
   });
-  for (let first = 20_000 + (process.pid % 40) * 300; ; first += 300) {
+  for (let first = Number(process.env.HCUBE_CONSOLE_PORT ?? 20_000 + (process.pid % 40) * 300); ; first += 300) {
     const ports = Array.from({ length: count + 1 }, (_, index) => [0, 100, 200].map((above) => first + index + above)).flat();
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return first;
   }

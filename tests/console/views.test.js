@@ -6,10 +6,9 @@ import { after, before, test } from "node:test";
 import axe from "axe-core";
 
 import { Hypercube, TIMEOUT, launchBrowser, openPage } from "./hypercube.js";
+import { KafkaClient } from "./kafka.js";
 
 const HOSTILE = "<img src=x onerror=alert(1)>";
-/** What the page says of a hypercube without problems, also while an election ends. */
-const WELL = /^(All is well|No problem known)$/;
 
 /** @type {Hypercube} */
 let hypercube;
@@ -23,8 +22,8 @@ before(async () => {
   await hypercube.hcube("topic", "create", "jobs", "--partitions", "2");
   await hypercube.publish("quakes", Array.from({ length: 400 }, (_, index) => ({ key: `k${index % 9}`, value: { number: index, mag: index / 100, place: "10km S of Homer" } })));
   await hypercube.publish("jobs", [{ value: "one" }, { value: "two" }, { value: "three" }]);
-  const { messages } = await hypercube.post("/v1/topics/jobs/groups/mailer/pull", { max: 1, wait: 5000 });
-  await hypercube.post("/v1/topics/jobs/groups/mailer/acks", { dead: [{ lease: messages[0].lease, reason: `${HOSTILE} has no domain` }] });
+  const { messages } = await hypercube.send("POST", "/v1/topics/jobs/groups/mailer/pull", { max: 1, wait: 5000 });
+  await hypercube.send("POST", "/v1/topics/jobs/groups/mailer/acks", { dead: [{ lease: messages[0].lease, reason: `${HOSTILE} has no domain` }] });
 });
 
 after(async () => {
@@ -38,7 +37,8 @@ async function open(page, hash) {
 }
 
 test("every view works in both themes, and axe finds nothing", async () => {
-  const views = { "#/": "Slots", "#/peers/101": "Peer 101", "#/plan/9": "Replicas that move", "#/topics": "quakes", "#/topics/quakes": "mag", "#/topics/quakes/0/0": "Copy link",
+  const views = { "#/": "Slots", "#/peers/101": "Peer 101", "#/peers": "B free", "#/plan/9": "Replicas that move", "#/topics": "quakes", "#/topics/quakes": "mag",
+    "#/topics/quakes/0/0?filter=none>1": "No searched message", "#/topics/jobs/details": "mailer",
     "#/publish/quakes": "Headers", "#/groups": "mailer", "#/groups/jobs/mailer": "has no domain", "#/problems": "gave up 1 message", "#/problems/hypercubepeerdown": "The other peers have taken over" };
   for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
     const { page, errors } = await openPage(browser, { colorScheme, reducedMotion: "reduce", bypassCSP: true });
@@ -60,11 +60,13 @@ test("every view works in both themes, and axe finds nothing", async () => {
 
 test("no view is wider than a phone", async () => {
   const { page, errors } = await openPage(browser, { viewport: { width: 360, height: 740 }, hasTouch: true });
-  for (const hash of ["#/", "#/topics", "#/topics/quakes", "#/topics/quakes/0/0", "#/publish/quakes", "#/groups/jobs/mailer", "#/problems"]) {
+  for (const hash of ["#/", "#/peers", "#/topics", "#/topics/jobs/details", "#/groups", "#/topics/quakes", "#/topics/quakes/0/0", "#/publish/quakes", "#/groups/jobs/mailer", "#/problems"]) {
     await open(page, hash);
     await page.locator("main :is(h1, h2):visible").first().waitFor();
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, hash);
   }
+  await open(page, "#/topics");
+  assert.ok(Number((await page.getByRole("row", { name: /^quakes/ }).boundingBox())?.height) < 740 / 9, "a topic takes a small part of the screen");
   assert.deepEqual(errors, []);
   await page.context().close();
 });
@@ -72,7 +74,7 @@ test("no view is wider than a phone", async () => {
 test("keys lead everywhere", async () => {
   const { page, errors } = await openPage(browser);
   await open(page, "#/");
-  await page.getByText(WELL).waitFor();
+  await page.getByRole("heading", { name: "mailer of jobs gave up 1 message" }).waitFor();
   await page.keyboard.press("?");
   await page.getByRole("dialog", { name: "Help" }).waitFor();
   await page.keyboard.press("Escape");
@@ -101,7 +103,7 @@ test("keys lead everywhere", async () => {
 test("no key is lost between two frames", async () => {
   const { page, errors } = await openPage(browser);
   await open(page, "#/");
-  await page.getByText(WELL).waitFor();
+  await page.getByText("Slots", { exact: true }).waitFor();
   await page.evaluate(() => {
     window.requestAnimationFrame = () => 0;
   });
@@ -156,7 +158,7 @@ test("dead messages are retried and groups rewound after a question", async () =
   await page.getByRole("button", { name: "Rewind" }).click();
   await page.getByLabel("New position").selectOption("latest");
   await page.getByRole("button", { name: "Move" }).click();
-  await page.getByText("The group is up to date").waitFor();
+  await page.getByText("up to date").waitFor();
   assert.deepEqual(errors, []);
   await page.context().close();
 });
@@ -164,7 +166,9 @@ test("dead messages are retried and groups rewound after a question", async () =
 test("a Kafka group has any name, and shows its partitions without a commit", async () => {
   await hypercube.hcube("topic", "create", "orders", "--partitions", "2");
   await hypercube.publish("orders", [0, 0, 1, 1, 1].map((partition) => ({ partition, value: "x" })));
-  await hypercube.commit("orders", `${HOSTILE}/..`, 1);
+  const kafka = new KafkaClient(hypercube.port);
+  await kafka.commit("orders", `${HOSTILE}/..`, 1);
+  kafka.close();
   const { page, errors } = await openPage(browser);
   await open(page, "#/topics");
   await page.getByRole("row", { name: /^orders/ }).getByRole("link", { name: "1", exact: true }).click();
@@ -174,7 +178,7 @@ test("a Kafka group has any name, and shows its partitions without a commit", as
   await page.getByRole("button", { name: "Rewind" }).click();
   await page.getByLabel("New position").selectOption("latest");
   await page.getByRole("button", { name: "Move" }).click();
-  await page.getByText("The group is up to date").waitFor();
+  await page.getByText("up to date").waitFor();
   assert.deepEqual(errors, []);
   await page.context().close();
 });
@@ -206,10 +210,52 @@ test("1,000 messages a second leave the tab responsive", async () => {
   await page.context().close();
 });
 
+test("only the highest peer can be drained", async () => {
+  const { page } = await openPage(browser);
+  await open(page, "#/peers/111");
+  await page.getByText("hcube cluster drain 111").waitFor();
+  await open(page, "#/peers/101");
+  await page.getByRole("heading", { name: /^Peer 1 ?0 ?1$/ }).waitFor();
+  assert.equal(await page.getByText("drain").count(), 0);
+  await page.context().close();
+});
+
+test("an outage names its topics, and no view draws their figures", { timeout: 6 * TIMEOUT }, async () => {
+  await hypercube.hcube("topic", "create", "wide", "--partitions", "16");
+  await hypercube.publish("wide", Array.from({ length: 16 }, (_, partition) => ({ partition, value: `stored in ${partition}` })));
+  await hypercube.send("PUT", "/v1/topics/wide/groups/audit", {});
+  /** The peers of each partition. @type {string[][]} */
+  const replicas = (await hypercube.send("GET", "/v1/topics/wide")).partitions.map((/** @type {any} */ one) => one.replicas.map((/** @type {any} */ { label }) => label));
+  const killed = replicas[0].filter((label) => label !== "000").slice(0, 2);
+  const working = replicas.findIndex((labels) => !killed.every((label) => labels.includes(label)));
+  const { page, errors } = await openPage(browser);
+  await open(page, "#/groups");
+  await page.getByRole("row", { name: /^audit wide 16 / }).waitFor();
+  for (const label of killed) await hypercube.hcube("local", "stop", label, "--kill");
+  await page.getByRole("row", { name: /^audit wide unknown unknown/ }).waitFor();
+  await page.getByRole("link", { name: "audit" }).click();
+  await page.getByRole("group", { name: "Behind" }).getByText("unknown").waitFor();
+  await open(page, "#/topics");
+  await page.getByRole("row", { name: /^wide unknown unknown \d+ of 16 down/ }).waitFor();
+  await open(page, "#/problems");
+  await page.locator(".touched").getByRole("link", { name: "wide" }).click();
+  await page.getByRole("row", { name: /^Partition 0 none .* unknown unknown unknown/ }).waitFor();
+  await open(page, "#/topics/wide");
+  await page.getByText(`stored in ${working}`, { exact: true }).waitFor();
+  await page.getByRole("button", { name: "Partly live" }).waitFor();
+  await hypercube.publish("wide", [{ partition: working, value: "in the outage" }]);
+  await page.getByText("in the outage").waitFor();
+  for (const label of killed) await hypercube.hcube("local", "start", label);
+  await page.getByText("stored in 0", { exact: true }).waitFor();
+  await page.getByRole("button", { name: "Live", exact: true }).waitFor();
+  assert.deepEqual(errors, []);
+  await page.context().close();
+});
+
 test("a killed and a new peer appear while the page is open", { timeout: 4 * TIMEOUT }, async () => {
   const { page, errors } = await openPage(browser);
   await open(page, "#/");
-  await page.getByText(WELL).waitFor();
+  await page.getByText("Slots", { exact: true }).waitFor();
   await hypercube.hcube("local", "stop", "101", "--kill");
   await page.getByText("Peer 101 is down").first().waitFor();
   await page.getByRole("link", { name: "101 down" }).waitFor();

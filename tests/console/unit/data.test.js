@@ -4,11 +4,13 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { clusterProblems, groupProblems, leadership, peerProblems, summary } from "../../../node/console/health.js";
-import { takeNewest } from "../../../node/console/history.js";
-import { catchUp } from "../../../node/console/lag.js";
+import { clockProblems, clusterProblems, diskProblems, groupProblems, leadership, summary, topicProblems } from "../../../node/console/health.js";
+import { takeNext } from "../../../node/console/history.js";
+import { StuckPartitions, addSample, catchUp } from "../../../node/console/lag.js";
 import { section } from "../../../node/console/markdown.js";
 import { EventParser } from "../../../node/console/sse.js";
+import { sortRows } from "../../../node/console/table.js";
+import { figuresOf, totals } from "../../../node/console/topic-figures.js";
 
 /** A hypercube of two peers, with changes. @param {object} [changes] */
 function cluster(changes) {
@@ -59,32 +61,72 @@ test("every problem has a runbook", () => {
   const slot = { state: "settled", arriving: [], leaving: [], readers: [], replicas: ["0"], leader: null };
   state.slots = [slot, { ...slot, majority_down: true }, { ...slot, majority_lost: true }];
   const group = /** @type {any} */ ({ topic: "t", group: "g", lag: 5, lag_seconds: 7200, in_flight: 0, retrying: 1, dead: 2, expired: 3 });
-  const problems = [...clusterProblems(state), ...groupProblems([group]), ...peerProblems("hcube_disk_full 1\nhcube_clock_offset_seconds -61.4\n", "0")];
-  assert.equal(problems.length, 10);
+  const problems = [...clusterProblems(state), ...groupProblems([group]), ...topicProblems(["t"], []),
+    ...diskProblems([/** @type {any} */ ({ label: "1", full: true })]), ...clockProblems("hcube_clock_offset_seconds -61.4\n", "0")];
+  assert.equal(problems.length, 11);
   for (const { runbook, commands } of problems) {
     assert.ok(section(runbooks, runbook), runbook);
     assert.ok(commands.length > 0);
   }
 });
 
+test("problems of groups and missing data are not called well", () => {
+  const state = cluster();
+  state.slots[1].leader = "1";
+  assert.equal(summary(state, groupProblems([/** @type {any} */ ({ topic: "t", group: "g", lag: 0, dead: 1 })])).level, "warning");
+  assert.equal(summary(state, [], ["The groups cannot be read."]).level, "unknown");
+});
+
+test("a partition without a leader makes counts and rates unknown", () => {
+  const range = (/** @type {number | null} */ end) => ({ start_offset: end && 1, high_watermark: end });
+  const first = figuresOf([range(5), range(5)], undefined, 0);
+  const down = figuresOf([range(5), range(null)], first, 1000);
+  assert.deepEqual([first.stored, down.stored, down.down, down.rates], [8, null, [1], []]);
+  assert.deepEqual(figuresOf([range(5), range(5)], down, 2000).rates, [], "the return of a partition is no publish");
+  assert.deepEqual(figuresOf([range(9), range(5)], first, 2000).rates, [2]);
+  assert.equal(totals(/** @type {any} */ ([first, down])).isKnown, false);
+});
+
+test("rows are sorted naturally, and unknown ones last", () => {
+  assert.deepEqual(sortRows(["t10", null, "t2"], (row) => row, false), ["t2", "t10", null]);
+  assert.deepEqual(sortRows([2, null, 10], (row) => row, true), [10, 2, null]);
+});
+
 test("the time to catch up follows from the lag", () => {
-  const now = { lag: 100, in_flight: 1 };
-  const text = (/** @type {number[]} */ lags, group = now) => catchUp(lags.map((lag, index) => ({ at: index * 2000, lag })), group).text;
-  assert.equal(text([300, 200, 100]), "in 2 s");
-  assert.equal(text([80, 100]), "falls behind by 10/s");
-  assert.equal(text([100, 100]), "keeps its distance");
-  assert.equal(text([100, 100], { lag: 100, in_flight: 0 }), "no active consumer");
-  assert.equal(text([5, 0], { lag: 0, in_flight: 0 }), "up to date");
-  assert.equal(text([100]), "measuring");
+  /** @param {number[][]} points lag and end of the topic @param {object} [changes] */
+  const text = (points, changes) => {
+    const samples = points.reduce((all, [lag, end], index) => addSample(all, /** @type {any} */ ({ lag, partitions: [{ high_watermark: end }] }), index * 2000), /** @type {any} */ ([]));
+    return catchUp(samples, /** @type {any} */ ({ lag: points.at(-1)?.[0], in_flight: 0, retrying: 0, order: "partition", ...changes })).text;
+  };
+  assert.equal(text([[300, 500], [200, 500], [100, 500]]), "in 2 s");
+  assert.equal(text([[80, 500], [100, 550]]), "falls behind by 10/s");
+  assert.equal(text([[100, 500], [100, 550]]), "keeps its distance");
+  assert.equal(text([[100, 500], [100, 500]]), "no active consumer");
+  assert.equal(text([[0, 500], [450, 500], [450, 500]]), "no active consumer", "a rewind is no trend");
+  assert.equal(text([[100, 500], [100, 500]], { retrying: 1 }), "blocked by a failed message");
+  assert.equal(text([[5, 500], [0, 500]]), "up to date");
+  assert.equal(text([[0, 500]], { without_commit: 3 }), "partitions without a commit");
+  assert.equal(text([[100, 500]]), "measuring");
+});
+
+test("a Kafka consumer hangs if its position stays, also before its first commit", () => {
+  const stuck = new StuckPartitions();
+  const group = (/** @type {number} */ position) => /** @type {any} */ ({ partitions: [
+    { partition: 0, consumer: "a", high_watermark: 9, without_commit: 7 },
+    { partition: 1, consumer: "a", high_watermark: 9, position, lag: 9 - position },
+    { partition: 2, high_watermark: 9, position: 1, lag: 8 },
+  ] });
+  assert.deepEqual(stuck.update(group(1), 0), []);
+  assert.deepEqual(stuck.update(group(2), 20_000), [{ partition: 0, offset: 2 }]);
 });
 
 test("history waits for the newest message of each partition", () => {
   const read = (/** @type {number[]} */ ...times) => times.map((time, offset) => /** @type {any} */ ({ partition: 0, offset, timestamp_ms: time }));
   const sources = [{ partition: 0, start: 0, end: 0, read: read(1, 5, 9) }, { partition: 1, start: 0, end: 7, read: read(4, 8) }];
-  assert.deepEqual(takeNewest(sources, 10).map((one) => one.timestamp_ms), [9, 8, 5, 4]);
-  assert.deepEqual(takeNewest(sources, 10), [], "partition 1 has older messages, which may be newer than 1");
+  assert.deepEqual(takeNext(sources, 10).map((one) => one.timestamp_ms), [9, 8, 5, 4]);
+  assert.deepEqual(takeNext(sources, 10), [], "partition 1 has older messages, which may be newer than 1");
   sources[1].end = 0;
-  assert.deepEqual(takeNewest(sources, 10).map((one) => one.timestamp_ms), [1]);
+  assert.deepEqual(takeNext(sources, 10).map((one) => one.timestamp_ms), [1]);
 });
 
 test("events arrive in pieces", () => {

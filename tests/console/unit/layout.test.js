@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { CAPTION_SIZES, crosses } from "../../../node/console/captions.js";
+import { captionsOf, projection } from "../../../node/console/cube.js";
 import { digitBetween, form, frame, labelOf, middle, place, vertexOf } from "../../../node/console/layout.js";
 
 test("peers keep their places when others come", () => {
@@ -49,4 +51,17 @@ test("labels are binary numbers", () => {
   assert.equal(labelOf(5, 4), "0101");
   assert.equal(labelOf(0, 0), "0");
   assert.equal(vertexOf("0101"), 5);
+});
+
+test("no edge crosses a caption", () => {
+  for (let size = 2; size <= 16; size++) {
+    const dimension = Math.ceil(Math.log2(size));
+    const { at } = projection(dimension);
+    const peers = Array.from({ length: size }, (_, vertex) => ({ vertex }));
+    const edges = peers.flatMap(({ vertex: a }) => peers.map(({ vertex: b }) => ({ a, b }))).filter(({ a, b }) => a < b && digitBetween(a, b) >= 0);
+    captionsOf({ dimension, peers, edges }).forEach(({ x, y }, vertex) => {
+      const caption = { x: at(vertex).x + x, y: at(vertex).y + y };
+      assert.ok(!edges.some(({ a, b }) => crosses([at(a), at(b)], caption, CAPTION_SIZES[0])), `peer ${vertex} of ${size}`);
+    });
+  }
 });

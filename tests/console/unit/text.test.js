@@ -1,11 +1,10 @@
-// Formats, filters, and the content of messages.
+// Formats, and the content of messages.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { decodeBase64, hexDump, keyText, layoutJson, preview, visible } from "../../../node/console/content.js";
-import { compile } from "../../../node/console/filter.js";
-import { bytes, counted, duration, rate, time } from "../../../node/console/format.js";
+import { bytes, counted, duration, listed, rate, shellWord, time } from "../../../node/console/format.js";
 import { anchor, section } from "../../../node/console/markdown.js";
 import { address, parse } from "../../../node/console/router.js";
 
@@ -22,16 +21,9 @@ test("numbers and times are short", () => {
   assert.equal(time(noon, noon + 86_400_000), "2026-12-21 12:00:05");
 });
 
-test("filters combine text, keys and fields", () => {
-  const quake = message({ key: "Alaska", value: '{"mag":4.5,"place":"10km S of Homer","at":{"depth":"7"}}', headers: { source: "usgs" } });
-  for (const filter of ["", "homer", "ALASKA", "usgs", "!test", "key:alas", "mag>=4.5", "mag=4.5", "mag!=4", "at.depth<10", '"10km S"', "homer mag>4", "none!=1"]) {
-    assert.ok(compile(filter)(quake), filter);
-  }
-  for (const filter of ["tokyo", "!homer", "key:homer", "mag>4.5", "mag<4", "none=1", "homer mag<4", '"S 10km"', "constructor=1"]) {
-    assert.ok(!compile(filter)(quake), filter);
-  }
-  assert.ok(!compile("mag>1")(message({ value: "no JSON" })));
-  assert.ok(!compile("a")(message({ value_base64: "AAAA" })));
+test("names are listed shortly, and are one word in a command", () => {
+  assert.deepEqual([["a"], ["a", "b"], [..."abcdefgh"]].map(listed), ["a", "a and b", "a, b, c, d, e and 3 more"]);
+  assert.deepEqual(["a.b-c", "x; rm 'y'\n"].map(shellWord), ["a.b-c", "'x; rm '\\''y'\\''?'"]);
 });
 
 test("invisible characters are shown", () => {
@@ -69,7 +61,7 @@ test("previews fit one line", () => {
 
 test("bytes are shown in hexadecimal digits", () => {
   assert.equal(hexDump(decodeBase64("SGkh/w==")), `000000  48 69 21 ff${" ".repeat(36)}  Hi!·`);
-  assert.equal(keyText(message({ key_base64: "//4=" })), "0xff fe");
+  assert.equal(keyText(message({ key_base64: "//4=" })), "0xfffe");
   assert.equal(keyText(message({})), null);
 });
 
