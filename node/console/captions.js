@@ -5,6 +5,8 @@
 
 /** The caption "leads 16" on a wide screen and on a phone, in units of the picture. @type {Size[]} */
 export const CAPTION_SIZES = [{ width: 60, height: 14 }, { width: 82, height: 20 }];
+/** How far a caption may reach into the padding around the picture. */
+const OVERHANG = 6;
 /** Points of an edge that are tested. */
 const STEPS = 80;
 
@@ -46,7 +48,7 @@ export function placeCaptions(peers, edges, { radius, width }) {
         /** @param {Point} other @param {number} dx @param {number} dy */
         const isNear = (other, dx, dy) => Math.abs(other.x - middle.x) < size.width / 2 + dx && Math.abs(other.y - middle.y) < size.height / 2 + dy;
         const conflicts = edges.filter((edge) => crosses(edge, middle, size)).length + peers.filter((other) => isNear(other, radius, radius)).length +
-          taken.filter((other) => isNear(other, size.width / 2, size.height / 2)).length + Number(middle.x < size.width / 2 || middle.x > width - size.width / 2);
+          taken.filter((other) => isNear(other, size.width / 2, size.height / 2)).length + Number(Math.min(middle.x, width - middle.x) < size.width / 2 - OVERHANG);
         return sum + conflicts * (index === 0 ? 10 : 1);
       }, 0);
     };

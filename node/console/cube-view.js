@@ -178,10 +178,10 @@ export default {
   draw() {
     const state = cluster.value;
     if (!state) return loading(cluster, "Asking the peer ...");
-    const silent = { level: "unknown", title: "The state is unknown", detail: `Peer ${state.reported_by}, which serves this page, does not respond.` };
+    const silent = { level: "unknown", title: "The state is unknown", detail: `Peer ${state.reported_by}, which serves this page, no longer reports it.` };
     const { level, title, detail } = cluster.isStale ? silent : summary(state, problems(), gaps());
     const scene = (plan.value && planScene(state, plan.value)) ?? clusterScene(state, { selected, slot: pointed });
-    return h("div", { class: "cube-view" },
+    return h("div", { class: `cube-view ${selected === null ? "" : "with-peer"}` },
       h("header", { class: `state ${level}` },
         h("span", { class: "light", "aria-hidden": "true" }),
         h("div", { role: "status" }, h("h1", {}, title), h("p", {}, detail)),
@@ -189,7 +189,7 @@ export default {
       overview(state),
       h("div", { class: "columns" },
         h("div", { class: "picture" }, picture(scene),
-          form(scene.dimension) !== "matrix" && h("p", { class: "hint" }, "Neighbours differ in one digit, which has the colour of their edge.")),
+          form(scene.dimension) !== "matrix" && scene.peers.length > 1 && h("p", { class: "hint" }, "Neighbours differ in one digit, which has the colour of their edge.")),
         h("aside", {},
           selected !== null && peerPanel(state, selected),
           planControl(state),

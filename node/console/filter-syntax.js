@@ -11,7 +11,7 @@
  */
 
 /** Text in double, single or typographic quotes. A double quote that is not closed ends with the filter. */
-const QUOTED = String.raw`"(?:[^"\\]|\\.?)*(?:"|$)|'[^']*'(?=$|[\s=!<>:])|[“„][^“”]*[“”]`;
+const QUOTED = String.raw`"(?:[^"\\]|\\[^]|\\$)*(?:"|$)|'[^']*'(?=$|[\s=!<>:])|[“„][^“”]*[“”]`;
 const SIGN = "===?|!==?|<>|<=|>=|=>|[=<>:≤≥≠]";
 const COMPARISON = new RegExp(String.raw`(${QUOTED}|[\p{L}_@$.][\p{L}\p{N}_@$.\[\]/-]*)\s*(${SIGN})\s*(${QUOTED}|[^\s=]\S*)`, "yu");
 const TEXT = new RegExp(String.raw`${QUOTED}|\S+`, "yu");

@@ -14,7 +14,7 @@ import { listFilter, listFilterField, table } from "./table.js";
 let topic = "";
 
 /** @param {GroupRow} group */
-export function groupLink(group) {
+function groupLink(group) {
   return [h("a", { href: groupAddress(group) }, h("bdi", {}, group.name ?? group.group)), group.kind === "kafka" && h("small", {}, " Kafka")];
 }
 

@@ -9,8 +9,13 @@ import { inParallel, messagesPath, request } from "./api.js";
  * @typedef {Range & { read: Message[] }} Source
  */
 
+/** Messages of one request. With many partitions, requests do not become smaller than this share of the wanted messages. */
+const READ_MIN = 20;
+const SHARES_MAX = 32;
 /** Bytes of one response. */
 const RESPONSE_BYTES_MAX = 4 << 20;
+/** A replica may get a message a moment after its leader. A read waits so long for it, in milliseconds. */
+const WAIT_MS = 10_000;
 
 /**
  * Takes the next messages from the sources, as long as every source with more messages has read some. Otherwise one that belongs
@@ -76,7 +81,7 @@ export class History {
       taken.push(...takeNext(this.sources, limit - taken.length, this.isForward));
       const empty = this.sources.filter(({ read, start, end }) => read.length === 0 && end > start);
       if (taken.length >= limit || empty.length === 0) break;
-      const size = Math.max(20, Math.ceil((limit * 1.5) / this.sources.length));
+      const size = Math.max(READ_MIN, Math.ceil((limit * 1.5) / Math.min(this.sources.length, SHARES_MAX)));
       await inParallel(empty, (source) => this.#read(source, size));
     }
     this.scanned += taken.length;
@@ -95,7 +100,7 @@ export class History {
     const read = [];
     // A response with large messages has fewer than requested.
     for (let from = first; from < end; ) {
-      const path = messagesPath(this.topic, { partition: source.partition, from, limit: end - from, max_bytes: RESPONSE_BYTES_MAX });
+      const path = messagesPath(this.topic, { partition: source.partition, from, limit: end - from, max_bytes: RESPONSE_BYTES_MAX, wait: WAIT_MS });
       try {
         /** @type {{ messages: Message[] }} */
         const { messages } = await (await request(path, { signal: this.#abort.signal })).json();

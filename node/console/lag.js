@@ -40,7 +40,7 @@ export function catchUp(samples, { kind, lag, in_flight: inFlight, retrying, ord
   if (seconds === 0) return { text: "measuring", level: "busy" };
   if (finished === 0) {
     if (kind !== "kafka" && inFlight === 0) return { text: "no active consumer", level: "warning" };
-    return { text: `no progress for ${duration(seconds)}`, level: 1000 * seconds >= STUCK_MS ? "warning" : "busy" };
+    return { text: `no progress in the last ${duration(seconds)}`, level: 1000 * seconds >= STUCK_MS ? "warning" : "busy" };
   }
   const speed = (first.lag - last.lag) / seconds;
   if (speed > 0) return { text: `in ${duration(Math.max(1, last.lag / speed))}`, level: "busy" };

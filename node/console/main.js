@@ -118,7 +118,7 @@ function silence() {
   const isDirect = members.some(({ client_address: at }) => at === location.host.replace("localhost", "127.0.0.1"));
   const others = isDirect ? members.filter(({ client_address: at, state }) => state !== "down" && at !== location.host.replace("localhost", "127.0.0.1")) : [];
   return h("div", { class: "silence", role: "alert" },
-    h("p", {}, `This peer has not responded for ${duration(since / 1000)}. The page shows what it said last.`),
+    h("p", {}, `The page shows the state of ${duration(since / 1000)} ago: ${cluster.error?.message ?? "this peer does not respond"}.`),
     others.length > 0 && h("p", {}, "Continue at ", others.slice(0, 8).map(({ label, client_address: at }, index) =>
       [index > 0 && ", ", h("a", { href: `${location.protocol}//${at}/console/${location.hash}` }, `peer ${label}`)])));
 }

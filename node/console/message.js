@@ -125,6 +125,7 @@ export function drawMessage(back) {
       message && may("publish", topic) && h("a", { class: "button", href: address(["publish", topic], { again: `${partition}:${offset}` }) }, "Publish again"),
       h("a", { class: "button close", href: back, "aria-label": "Close" }, "×")),
     failure !== "" && h("p", { class: "failure", role: "alert" }, failure),
+    !message && failure === "" && h("p", { class: "loading" }, "Reading the message ..."),
     message && [
       h("dl", {},
         h("dt", {}, "Stored"), h("dd", {}, fullTime(message.timestamp_ms), h("small", {}, ` ${duration((Date.now() - message.timestamp_ms) / 1000)} ago`)),

@@ -4,9 +4,8 @@ import { disks, topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, duration, rate } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps, keyOf } from "./group-data.js";
-import { groupLink } from "./groups-view.js";
 import { sparkline, unknown } from "./parts.js";
-import { address } from "./router.js";
+import { address, groupAddress } from "./router.js";
 import { sortRows } from "./table.js";
 import { totals } from "./topic-figures.js";
 
@@ -51,14 +50,20 @@ function rateCard() {
     line(name, h("a", { href: address(["topics", name]) }, name), stored === null ? unknown() : [h("small", {}, `${count(stored)} stored`), own.length > 0 ? rate(own[own.length - 1]) : "..."])));
 }
 
+/** @param {import("./types.d.ts").Group} group */
+function lagNote({ lag, lag_seconds: age, without_commit: withoutCommit }) {
+  if (withoutCommit) return `${count(withoutCommit)} without a commit`;
+  return lag > 0 ? duration(age) : "";
+}
+
 function lagCard() {
   const href = "#/groups?sort=-behind";
   if (!areGroupsRead()) return card("Largest lags", href, "...", []);
   const all = allGroups();
   const isComplete = groupGaps().length === 0 && all.every(({ isKnown }) => isKnown);
-  const largest = sortRows(all, ({ isKnown, lag }) => (isKnown ? lag : null), true).slice(0, LINES_MAX);
-  const lines = largest.map((group) => line(keyOf(group), [groupLink(group), h("small", {}, ` ${group.topic}`)],
-    group.isKnown ? [group.lag > 0 && h("small", {}, duration(group.lag_seconds)), count(group.lag), !!group.without_commit && "+"] : unknown()));
+  const largest = sortRows(all, ({ isKnown, lag, without_commit: more = 0 }) => (isKnown ? lag + more : null), true).slice(0, LINES_MAX);
+  const lines = largest.map((group) => line(keyOf(group), [h("a", { href: groupAddress(group) }, h("bdi", {}, group.name ?? group.group)), h("small", {}, ` of ${group.topic}`)],
+    group.isKnown ? [h("small", {}, lagNote(group)), count(group.lag)] : unknown()));
   return card("Largest lags", href, isComplete ? counted(all.length, "group") : unknown(), all.length === 0 && isComplete ? hintLine("There are no consumer groups yet.") : lines);
 }
 

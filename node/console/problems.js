@@ -3,12 +3,14 @@
 import { cluster, disks, metrics, topics } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { clockProblems, clusterProblems, diskProblems, groupProblems, topicProblems } from "./health.js";
+import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** The problems of peers and slots come first. */
 export function problems() {
   const state = cluster.value;
   if (!state) return [];
-  const down = [...(topics.value?.values() ?? [])].filter((topic) => topic.down.length > 0).map(({ name }) => name);
+  const down = [...(topics.value?.values() ?? [])].filter((topic) => topic.down.length > 0).map(({ name }) => name)
+    .sort((a, b) => Number(a === INTERNAL_TOPIC) - Number(b === INTERNAL_TOPIC));
   const ofCluster = clusterProblems(state, down);
   return [
     ...ofCluster,

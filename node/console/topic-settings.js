@@ -5,14 +5,6 @@ import { DURATIONS, SIZES, parseAmount, writeAmount } from "./units.js";
 /** @typedef {import("./types.d.ts").Topic} Topic */
 /** @typedef {{ partitions: string, age: string, size: string, messageSize: string, others: string }} SettingsForm */
 
-/** Kafka's names of the settings that have fields of their own. */
-const OWN_FIELDS = ["retention.ms", "retention.bytes", "max.message.bytes"];
-
-/** The settings under Kafka's names that have no field of their own. @param {Topic} topic */
-export function otherSettings({ settings = {} }) {
-  return Object.entries(settings).filter(([name]) => !OWN_FIELDS.includes(name));
-}
-
 /**
  * @param {Topic} [topic] none for a new topic
  * @returns {SettingsForm}
@@ -23,7 +15,7 @@ export function settingsForm(topic) {
     age: writeAmount(topic?.retention.age_ms, DURATIONS),
     size: writeAmount(topic?.retention.bytes, SIZES),
     messageSize: writeAmount(topic?.max_message_bytes, SIZES),
-    others: topic ? otherSettings(topic).map(([name, value]) => `${name}=${value}`).join("\n") : "",
+    others: Object.entries(topic?.settings ?? {}).map(([name, value]) => `${name}=${value}`).join("\n"),
   };
 }
 
@@ -32,9 +24,7 @@ function parseOthers(text) {
   return new Map(text.split("\n").filter((line) => line.trim() !== "").map((line) => {
     const at = line.indexOf("=");
     if (at < 1) throw new Error(`“${line}” is no setting: write NAME=VALUE`);
-    const name = line.slice(0, at).trim();
-    if (OWN_FIELDS.includes(name)) throw new Error(`${name} has a field of its own above`);
-    return [name, line.slice(at + 1).trim()];
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
   }));
 }
 
@@ -87,6 +77,8 @@ export function consequences({ partitions, retention }, change) {
   const isLower = (wanted, current) => typeof wanted === "number" && wanted < (current ?? Infinity);
   const found = [];
   if ((change.partitions ?? 0) > partitions.length) found.push("Many keys move to another partition, so their order is lost once. Partitions cannot be removed.");
-  if (isLower(change.retention.age_ms, retention.age_ms) || isLower(change.retention.bytes, retention.bytes)) found.push("Messages beyond the new retention are deleted for good.");
+  // The retention of a topic with `cleanup.policy=compact` only applies once the policy changes.
+  const mayApply = Object.keys(change.settings ?? {}).some((name) => name === "cleanup.policy" || name.startsWith("retention."));
+  if (mayApply || isLower(change.retention.age_ms, retention.age_ms) || isLower(change.retention.bytes, retention.bytes)) found.push("Messages beyond the retention are deleted for good.");
   return found;
 }

@@ -13,7 +13,6 @@ import { table } from "./table.js";
 import { changeTopic, deleteTopic, purgeTopic } from "./topic-dialogs.js";
 import { INTERNAL_TOPIC, figuresOf } from "./topic-figures.js";
 import { downNotice, topicHeading } from "./topic-heading.js";
-import { otherSettings } from "./topic-settings.js";
 import { SIZES, writeAmount } from "./units.js";
 
 /** @typedef {import("./types.d.ts").Topic} Topic */
@@ -84,7 +83,7 @@ function settings(topic) {
       h("dt", {}, "Largest message"), h("dd", {}, writeAmount(messageBytes, SIZES) || "1 MiB, the default"),
       readers > 0 && [h("dt", {}, "Read replicas"), h("dd", {}, count(readers))],
       !!owner && [h("dt", {}, "Owner"), h("dd", {}, owner)],
-      otherSettings(topic).map(([setting, value]) => [h("dt", { class: "mono" }, setting), h("dd", { class: "mono" }, value)])));
+      Object.entries(topic.settings ?? {}).map(([setting, value]) => [h("dt", { class: "mono" }, setting), h("dd", { class: "mono" }, value)])));
 }
 
 /** @param {Topic} topic */
