@@ -52,3 +52,5 @@ mod streams;
 mod tenants;
 #[path = "http/tokens.rs"]
 mod tokens;
+#[path = "http/usage.rs"]
+mod usage;

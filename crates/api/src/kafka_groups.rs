@@ -30,7 +30,7 @@ pub struct KafkaGroupDescription {
     pub members: u32,
     /// The consumers that subscribe to this topic or have partitions of it. Missing if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub consumers: Vec<KafkaConsumer>,
+    pub consumers: Vec<KafkaGroupMember>,
     /// Number of messages after the committed offsets. Partitions without one do not count.
     pub lag: u64,
     /// Approximate age of the oldest of these messages, in seconds.
@@ -81,7 +81,7 @@ impl KafkaGroupDescription {
 /// A member of a Kafka client's group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
-pub struct KafkaConsumer {
+pub struct KafkaGroupMember {
     /// The ID of the member in its group.
     pub member_id: String,
     /// Its `client.id`.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::groups::ResetGroup;
-use hcube_api::kafka_groups::{KafkaConsumer, KafkaGroupDescription, KafkaGroupPartition};
+use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupMember, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
@@ -39,7 +39,7 @@ pub(crate) struct GroupInTopic {
     topic: Arc<Topic>,
     name: String,
     members: u32,
-    consumers: Vec<KafkaConsumer>,
+    consumers: Vec<KafkaGroupMember>,
     /// With their positions and consumers.
     partitions: Vec<KafkaGroupPartition>,
     /// The path to the coordinator.
@@ -155,7 +155,7 @@ pub(crate) async fn update_metrics(service: Arc<Service>) {
 /// The topics in which a group has offsets, consumers or subscribers.
 fn in_topics(meta: &Meta, name: &str, group: &GroupView) -> Vec<GroupInTopic> {
     let mut used: BTreeMap<TopicId, BTreeMap<u16, KafkaGroupPartition>> = BTreeMap::new();
-    let mut consumers: BTreeMap<TopicId, Vec<KafkaConsumer>> = BTreeMap::new();
+    let mut consumers: BTreeMap<TopicId, Vec<KafkaGroupMember>> = BTreeMap::new();
     for member in &group.members {
         let mut own: BTreeMap<TopicId, Vec<u16>> = BTreeMap::new();
         for topic in named(meta, &member.subscription.names) {
@@ -185,8 +185,8 @@ fn in_topics(meta: &Meta, name: &str, group: &GroupView) -> Vec<GroupInTopic> {
     used.into_iter().filter_map(in_topic).collect()
 }
 
-fn consumer_of(member: &MemberView, partitions: Vec<u16>) -> KafkaConsumer {
-    let mut consumer = KafkaConsumer::default();
+fn consumer_of(member: &MemberView, partitions: Vec<u16>) -> KafkaGroupMember {
+    let mut consumer = KafkaGroupMember::default();
     consumer.member_id.clone_from(&member.id);
     consumer.client_id.clone_from(&member.info.client);
     consumer.instance_id.clone_from(&member.info.instance);
