@@ -10,6 +10,8 @@ import { duration, rate } from "./format.js";
 const SAMPLES_MAX = 15;
 /** Kafka's consumers commit every five seconds by default. A position that stays for longer than this is stuck, in milliseconds. */
 const STUCK_MS = 15_000;
+/** If no message waits longer, changes of the lag are noise and no trend. */
+const KEEPS_UP_SECONDS = 5;
 
 /**
  * Adds a sample. A rewind or a retry of dead messages raises the lag without a publish, so the measurement begins again.
@@ -30,7 +32,7 @@ export function addSample(samples, { lag, partitions }, at) {
  * @param {Group} group
  * @returns {{ text: string, level: "good" | "busy" | "warning" }}
  */
-export function catchUp(samples, { kind, lag, in_flight: inFlight, retrying, order, members, without_commit: withoutCommit }) {
+export function catchUp(samples, { kind, lag, lag_seconds: age, in_flight: inFlight, retrying, order, members, without_commit: withoutCommit }) {
   if (lag === 0) return withoutCommit ? { text: "partitions without a commit", level: "warning" } : { text: "up to date", level: "good" };
   if (kind === "kafka" && members === 0) return { text: "no consumer", level: "warning" };
   const [first, last] = [samples[0], samples[samples.length - 1]];
@@ -42,6 +44,7 @@ export function catchUp(samples, { kind, lag, in_flight: inFlight, retrying, ord
     if (kind !== "kafka" && inFlight === 0) return { text: "no active consumer", level: "warning" };
     return { text: `no progress in the last ${duration(seconds)}`, level: 1000 * seconds >= STUCK_MS ? "warning" : "busy" };
   }
+  if (age <= KEEPS_UP_SECONDS) return { text: "keeps up", level: "good" };
   const speed = (first.lag - last.lag) / seconds;
   if (speed > 0) return { text: `in ${duration(Math.max(1, last.lag / speed))}`, level: "busy" };
   return speed < 0 ? { text: `falls behind by ${rate(-speed)}`, level: "warning" } : { text: "keeps its distance", level: "busy" };

@@ -13,8 +13,8 @@ const ROOT = fileURLToPath(new URL("../../", import.meta.url));
 /** The views by the names of their pictures, with a text that appears last and the height of the window. @type {Record<string, [string, string, number]>} */
 const VIEWS = {
   console: ["#/", "All is well", 800],
-  "console-messages": ["#/topics/quakes?filter=mag >= 4 !alaska", "found in", 660],
-  "console-topic": ["#/topics/quakes/details", "alerts", 860],
+  "console-messages": ["#/topics/quakes?filter=mag >= 4 !alaska", "found in", 760],
+  "console-topic": ["#/topics/quakes/details", "alerts", 780],
 };
 /** How long a view collects rates, in milliseconds. */
 const MEASURE_MS = 12_000;
@@ -49,8 +49,11 @@ try {
     const { page } = await openPage(browser, { viewport: { width: 1120, height }, reducedMotion: "reduce" });
     await page.goto(hypercube.url + hash);
     await page.getByText(text).first().waitFor();
-    if (name === "console-messages") await page.locator("a.row").nth(2).click();
     await page.waitForTimeout(MEASURE_MS);
+    if (name === "console-messages") {
+      await page.keyboard.press("j");
+      await page.getByText('"place"').waitFor();
+    }
     for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
       await page.emulateMedia({ colorScheme });
       await page.screenshot({ path: `${ROOT}docs/pictures/${name}-${colorScheme}.png` });

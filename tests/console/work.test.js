@@ -169,7 +169,7 @@ inPage("a topic is created, changed, purged and deleted after a question", async
 inPage("a group shows the message that blocks it, and its next attempt", async (page) => {
   await create("jobs");
   await hypercube.publish("jobs", [{ value: "poison" }, { value: "fine" }]);
-  await hypercube.send("PUT", "/v1/topics/jobs/groups/mailer", { backoff_ms: [600_000] });
+  await hypercube.send("PUT", "/v1/topics/jobs/groups/mailer", { lease_ms: 600_000, backoff_ms: [600_000] });
   const { lease } = await hypercube.send("POST", "/v1/topics/jobs/groups/mailer/pull", { wait: 5000 });
   await open(page, "#/");
   await page.getByRole("region", { name: "Largest lags" }).getByText("mailer").waitFor();

@@ -100,6 +100,7 @@ test("the time to catch up follows from the lag", () => {
   };
   assert.equal(text([[300, 500], [200, 500], [100, 500]]), "in 2 s");
   assert.equal(text([[80, 500], [100, 550]]), "falls behind by 10/s");
+  assert.equal(text([[80, 500], [100, 550]], { lag_seconds: 1 }), "keeps up");
   assert.equal(text([[100, 500], [100, 550]]), "keeps its distance");
   assert.equal(text([[100, 500], [100, 500]]), "no active consumer");
   assert.equal(text([[0, 500], [450, 500], [450, 500]]), "no active consumer", "a rewind is no trend");
