@@ -49,7 +49,7 @@ const watch = new Poll(async (signal) => {
   if (watched.isOutdated(description)) reopen(watched.selection);
   else await watched.update(description);
   return description;
-}, 2);
+}, 1);
 
 function rowHeight() {
   return isNarrow.matches ? 54 : 30;
