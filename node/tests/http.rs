@@ -56,3 +56,5 @@ mod streams;
 mod tenants;
 #[path = "http/tokens.rs"]
 mod tokens;
+#[path = "http/usage.rs"]
+mod usage;

@@ -28,5 +28,6 @@ pub mod stream;
 pub mod syntax;
 pub mod topics;
 mod unicode;
+pub mod usage;
 
 pub use error::{Code, Problem};

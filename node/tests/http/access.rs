@@ -42,13 +42,14 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::RemovePublisher
         | Op::DescribeCluster
         | Op::PlanCluster
+        | Op::ListDisks
         | Op::ListKafkaGroups
         | Op::ListKafkaCommits
         | Op::ExchangeToken
         | Op::ListConnections
         | Op::CheckAccess => Required::Identity,
         Op::DescribeSettings => Required::Inspection,
-        Op::DescribeTopic | Op::FindRoute => Required::AnyRight,
+        Op::DescribeTopic | Op::MeasureTopic | Op::FindRoute => Required::AnyRight,
         Op::Publish => Required::Publish,
         Op::Pull
         | Op::ListGroups
@@ -57,6 +58,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DeleteGroup
         | Op::PullGroup
         | Op::AcknowledgeGroup
+        | Op::ListDeliveries
         | Op::ListDead
         | Op::RetryDead
         | Op::DiscardDead
