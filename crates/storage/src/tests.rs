@@ -306,13 +306,13 @@ fn two_shards() -> TwoShards {
 }
 
 impl TwoShards {
-    fn flush(&self, of: usize) -> Flush {
+    fn planned_flush(&self, of: usize) -> Flush {
         flush(SHARDS[of], 1, self.inputs[of].clone())
     }
 
     /// Flushes the log of a shard.
     fn flush(&mut self, of: usize) -> SortedFileMeta {
-        let file = self.storage.flush(self.flush(of), |_| ()).unwrap().file.unwrap();
+        let file = self.storage.flush(self.planned_flush(of), |_| ()).unwrap().file.unwrap();
         let index = self.inputs[of].len() as u64;
         let base = Base { index, term: 1, files: vec![file], keep_tail: true, ..Base::default() };
         self.log.write(&[Op::Base { shard: SHARDS[of], replica: ReplicaId(5), base }]).unwrap();
@@ -364,20 +364,20 @@ fn batches_are_copied_if_pinning_is_not_worthwhile_or_fails() {
     let f = two_shards();
     let flush = |storage: &Storage<_>, flush| storage.flush(flush, |_| ()).unwrap().file.unwrap();
     let small = Storage::new(f.disk.clone(), f.log.reader());
-    let whole = flush(&small, f.flush(0));
+    let whole = flush(&small, f.planned_flush(0));
     assert_eq!((f.names(".index"), f.names(".pinned")), (0, 0));
     f.storage.remove(&[whole.id]).unwrap();
 
     // The name of the hard link exists, so pinning fails, like on a file system without hard links.
     f.disk.create_new(&format!("sorted/{}-{:020}.pinned", whole.id, 3)).unwrap();
-    assert_eq!(flush(&f.storage, f.flush(0)), whole);
+    assert_eq!(flush(&f.storage, f.planned_flush(0)), whole);
     assert_eq!((f.names(".index"), f.names(".sorted")), (0, 1));
     f.storage.remove(&[whole.id]).unwrap();
 
     let orphans = remove_orphans(&f.disk, &Recovery::default()).unwrap();
     assert_eq!((orphans.len(), f.names(".pinned")), (0, 0));
     assert_eq!(
-        flush(&f.storage, f.flush(0)),
+        flush(&f.storage, f.planned_flush(0)),
         whole,
         "the metadata is the same with and without pinned segments"
     );

@@ -11,7 +11,7 @@ const SEEDS: u64 = 600;
 const STEPS: u64 = 120;
 
 /// Flushes all shards that pin old segments.
-fn flush(log: &Log<FaultyDisk>, state: &State) -> Vec<Op> {
+fn flush_of_pressure(log: &Log<FaultyDisk>, state: &State) -> Vec<Op> {
     let last = |id: &ShardId| {
         let held = &state.shards[id];
         let last = held.entries.last().map_or(held.base.index, |entry| entry.index);
@@ -38,7 +38,7 @@ fn step(log: &mut Log<FaultyDisk>, model: &mut Model, rng: &mut Rng) -> Result<(
             log.set_write_heavy(rng.below(2) == 0);
         }
         _ => {
-            let ops = flush(log, &model.now);
+            let ops = flush_of_pressure(log, &model.now);
             model.write(&ops);
             log.write(&ops)?;
             log.reclaim()?;
