@@ -70,7 +70,7 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
     };
     if !backup.kafka.is_complete {
         output.info(
-            "not kept, because the peers have an earlier version: the times of Kafka producers, the texts of commits, and the \
+            "not kept, because the peers have an earlier version: the times and null headers of Kafka producers, the texts of commits, and the \
              settings of Kafka beside retention",
         );
     }

@@ -206,9 +206,13 @@ impl Restore<'_> {
     ) -> anyhow::Result<Vec<String>> {
         self.create(topic).await?;
         let mut writer = TopicWriter::new(&self.client, &topic.name, topic.max_message_bytes).await?;
+        let present = self.client.describe_topic(&topic.name).await?.retention.bytes;
+        writer.protect_from_retention(present.and(topic.retention.bytes).or(present));
         for message in self.backup.messages(topic)? {
             let message = message?;
-            if !take(&mut restored, message.partition) {
+            if take(&mut restored, message.partition) {
+                writer.skip(message.partition, &message.record);
+            } else {
                 writer.add(message.partition, message.record).await?;
                 bar.inc(1);
             }

@@ -42,10 +42,12 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
              delete the topic first with `hcube topic delete {to}`"
         );
     }
+    // Another limit than that of the source is meant to be kept.
+    let retention_bytes = source.topic.retention.bytes.filter(|bytes| target.retention.bytes == Some(*bytes));
     let is_aligned = source.topic.partitions.len() == target.partitions.len();
     let bar = output.progress_bar(source.topic.messages(), "messages");
     let copied = tokio::select! {
-        copied = copy(&client, (&mut reader, first), &target, is_aligned, (&bar, output)) => copied,
+        copied = copy(&client, (&mut reader, first), (&target, retention_bytes), is_aligned, (&bar, output)) => copied,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     // Finishing moves the bar to its end.
@@ -107,12 +109,13 @@ async fn open_target(
 async fn copy(
     client: &Client,
     (reader, mut messages): (&mut SnapshotReader, Vec<ExactMessage>),
-    target: &TopicDescription,
+    (target, retention_bytes): (&TopicDescription, Option<u64>),
     is_aligned: bool,
     (bar, output): (&ProgressBar, &Output),
 ) -> anyhow::Result<()> {
     let partitions = u16::try_from(target.partitions.len())?;
     let mut writer = TopicWriter::new(client, &target.name, None).await?;
+    writer.protect_from_retention(retention_bytes);
     while !messages.is_empty() {
         for ExactMessage { partition, offset, record, .. } in messages {
             let partition = match &record.key {

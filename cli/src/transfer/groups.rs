@@ -145,7 +145,7 @@ impl GroupTarget<'_> {
             match self.client.store_kafka_commits(topic, &group).await {
                 Err(error) if error.code() == Some(Code::NotEmpty) => Ok(Some(group.name)),
                 Err(error) if error.code() == Some(Code::NotFound) => {
-                    anyhow::bail!("the peers are too old to store the groups of Kafka clients; upgrade them")
+                    anyhow::bail!("all messages of {topic} are stored, but the peers are too old to store the groups of Kafka clients")
                 }
                 stored => Ok(stored.map(|()| None)?),
             }

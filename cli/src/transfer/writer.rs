@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Code;
-use hcube_api::topics::MessageBytes;
-use hcube_cli_common::output::{Output, message_count};
+use hcube_api::topics::{MessageBytes, PatchRetention, PatchTopic};
+use hcube_cli_common::output::{Output, grouped, message_count};
 use hcube_client::{Client, Name};
 use hcube_core::limits::BATCH_RECORDS_MAX;
 use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
@@ -18,6 +18,10 @@ const BATCH_BYTES: usize = 900 << 10;
 const BUFFER_BYTES: usize = 16 << 20;
 /// Partitions that receive their batches concurrently.
 const CONCURRENCY: usize = 16;
+/// No stored record has fewer bytes beside its key, headers and value, unless it is compressed.
+const RECORD_BYTES_MIN: u64 = 7;
+/// Retention lets a partition exceed its size limit by less than this share.
+const EXCESS_SHARE: u64 = 32;
 
 pub struct TopicWriter<'w> {
     client: &'w Client,
@@ -26,6 +30,8 @@ pub struct TopicWriter<'w> {
     producer: BatchProducer,
     partitions: BTreeMap<u16, PartitionWriter>,
     buffered_bytes: usize,
+    /// The size limit of a partition at the start, and now.
+    retention_bytes: Option<(u64, u64)>,
 }
 
 #[derive(Default)]
@@ -34,6 +40,8 @@ struct PartitionWriter {
     records: Vec<(ExactRecord, usize)>,
     sequence: u64,
     without_time: u64,
+    /// Of all its messages, also those of an earlier attempt.
+    bytes: u64,
 }
 
 impl<'w> TopicWriter<'w> {
@@ -46,7 +54,26 @@ impl<'w> TopicWriter<'w> {
         let limit = SizeLimit::new(client, topic, limit).await?;
         let publisher = client.register_publisher(None).await?;
         let producer = BatchProducer { id: publisher.producer_id, epoch: publisher.epoch, sequence: 0 };
-        Ok(Self { client, topic, limit, producer, partitions: BTreeMap::new(), buffered_bytes: 0 })
+        Ok(Self {
+            client,
+            topic,
+            limit,
+            producer,
+            partitions: BTreeMap::new(),
+            buffered_bytes: 0,
+            retention_bytes: None,
+        })
+    }
+
+    /// Raises this size limit of the topic if its retention would delete messages that are added. They are written without compression.
+    pub fn protect_from_retention(&mut self, bytes: Option<u64>) {
+        self.retention_bytes = bytes.map(|bytes| (bytes, bytes));
+    }
+
+    /// Counts a message that the topic has already.
+    pub fn skip(&mut self, partition: u16, record: &ExactRecord) {
+        self.partitions.entry(partition).or_default().bytes +=
+            record.to_record().payload_bytes() as u64 + RECORD_BYTES_MIN;
     }
 
     pub async fn add(&mut self, partition: u16, record: ExactRecord) -> anyhow::Result<()> {
@@ -54,7 +81,9 @@ impl<'w> TopicWriter<'w> {
         self.limit.make_room(plain.payload_bytes()).await?;
         // Kafka's format needs up to 24 bytes more than hcube's.
         let bytes = plain.encoded_bytes() + 24;
-        self.partitions.entry(partition).or_default().records.push((record, bytes));
+        let writer = self.partitions.entry(partition).or_default();
+        writer.bytes += plain.payload_bytes() as u64 + RECORD_BYTES_MIN;
+        writer.records.push((record, bytes));
         self.buffered_bytes += bytes + size_of::<ExactRecord>();
         if self.buffered_bytes >= BUFFER_BYTES { self.flush().await } else { Ok(()) }
     }
@@ -69,10 +98,34 @@ impl<'w> TopicWriter<'w> {
                 message_count(count)
             ));
         }
+        if let Some((before, now)) = self.retention_bytes.filter(|(before, now)| before != now) {
+            output.info(format_args!(
+                "{0}: the size limit of a partition is {1} bytes instead of {2}, because the messages are not compressed any more; when \
+                 they are read, use `hcube topic alter {0} --retention-bytes {before}`",
+                self.topic,
+                grouped(now),
+                grouped(before)
+            ));
+        }
         self.limit.finish().await
     }
 
+    /// Leaves as much room for new messages as the topic had at most.
+    async fn raise_retention(&mut self) -> anyhow::Result<()> {
+        let Some((before, now)) = self.retention_bytes else { return Ok(()) };
+        let largest = self.partitions.values().map(|partition| partition.bytes).max().unwrap_or(0);
+        // The stored records have some more bytes than were counted.
+        let wanted = (largest + largest / 2).saturating_add(before);
+        if largest > before.saturating_add(before / EXCESS_SHARE) && wanted > now {
+            let retention = PatchRetention { age_ms: None, bytes: Some(Some(wanted)) };
+            self.client.alter_topic(self.topic, &PatchTopic { retention, partitions: None }).await?;
+            self.retention_bytes = Some((before, wanted));
+        }
+        Ok(())
+    }
+
     async fn flush(&mut self) -> anyhow::Result<()> {
+        self.raise_retention().await?;
         self.buffered_bytes = 0;
         let (client, topic, producer) = (self.client, self.topic, self.producer);
         let flushes = self

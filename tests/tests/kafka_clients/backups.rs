@@ -8,7 +8,7 @@ use hcube_tests::program::{RunningCommand, run};
 use hcube_tests::{LocalCluster, eventually, seconds};
 use serde_json::{Value, json};
 
-use super::{install_python_client, kcat};
+use super::{install_python_client, kcat, publish};
 
 /// `fill` creates the topic `t`. `show` prints all that a client can see of a topic, with the next message in place of an offset.
 const CLIENT: &str = r#"
@@ -184,4 +184,28 @@ fn the_command_changes_the_settings_of_kafka() {
         (&json!({"preallocate": "true"}), &5000.into())
     );
     let _ = alter(&["--config", "colour=red"]).expect_code(1);
+}
+
+#[test]
+fn the_size_limit_makes_room_for_messages_that_were_compressed() {
+    let (cluster, dir) = (LocalCluster::up(1), tempfile::tempdir().unwrap());
+    for (topic, codec, limit) in [("packed", "zstd", "500000"), ("plain", "none", "1100000")] {
+        let _ = cluster.hcube(&["topic", "create", topic, "--retention-bytes", limit]).ok();
+        publish(
+            kcat(&cluster, 0, &["-t", topic, "-z", codec]),
+            &format!("{}\n", "x".repeat(5_000)).repeat(200),
+        );
+    }
+    let backup = dir.path().join("backup").display().to_string();
+    let _ = cluster.hcube(&["backup", &backup]).ok();
+    let _ = cluster.hcube(&["topic", "copy", "packed", "copy"]).ok();
+    let _ = cluster.hcube(&["topic", "delete", "packed", "plain"]).ok();
+    let _ = cluster.hcube(&["restore", &backup]).ok();
+    let limit = |topic| {
+        cluster.hcube(&["topic", "describe", topic, "-o", "json"]).json()["retention"]["bytes"]
+            .as_u64()
+            .unwrap()
+    };
+    assert!(limit("packed") > 1_500_000 && limit("copy") > 1_500_000, "{}", limit("packed"));
+    assert_eq!(limit("plain"), 1_100_000);
 }
