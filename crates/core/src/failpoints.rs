@@ -77,11 +77,27 @@ pub enum Failpoint {
     AssignedBeforeRevoked,
     /// A group that changes its protocol forgets what its members read.
     MigrationForgetsAssignments,
+    /// The records that a compaction leaves in a batch get consecutive offsets.
+    SurvivorsRenumbered,
+    /// A pass whose map of keys is full counts all records as compacted.
+    FullMapEndsCompaction,
+    /// A replica that catches up keeps its records, although it may have missed tombstones.
+    OwnRecordsKept,
+    /// A replica that catches up counts its own records as compacted as far as those of the sender.
+    SendersMarksTaken,
+    /// A pass removes tombstones that are not due yet.
+    TombstonesDroppedEarly,
+    /// A follower serves a compacted topic, however stale it is.
+    FollowerServesCompacted,
+    /// A stored hole is read beyond the end of its chunk.
+    HoleNotCut,
+    /// A consumer group that skips a hole also skips the record after it.
+    SkipPassesRecord,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 43] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -117,6 +133,14 @@ impl Failpoint {
         Self::NoOffsetsInSnapshots,
         Self::AssignedBeforeRevoked,
         Self::MigrationForgetsAssignments,
+        Self::SurvivorsRenumbered,
+        Self::FullMapEndsCompaction,
+        Self::OwnRecordsKept,
+        Self::SendersMarksTaken,
+        Self::TombstonesDroppedEarly,
+        Self::FollowerServesCompacted,
+        Self::HoleNotCut,
+        Self::SkipPassesRecord,
     ];
 }
 

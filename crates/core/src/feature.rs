@@ -31,6 +31,8 @@ pub const TOPIC_UPDATES: u32 = 3;
 pub const KAFKA_COORDINATOR: u32 = 3;
 /// Peers request the space of each other's disks, and the unfinished records of consumer groups.
 pub const USAGE_REPORTS: u32 = 3;
+/// Compaction by key: batches with holes, its commands, requests and state, and the partitioners of topics.
+pub const COMPACTION: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

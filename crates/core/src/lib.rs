@@ -12,6 +12,7 @@ pub mod cube;
 pub mod failpoints;
 pub mod feature;
 pub mod ids;
+pub mod key;
 pub mod limits;
 pub mod meta;
 pub mod placement;

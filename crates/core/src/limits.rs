@@ -39,6 +39,8 @@ pub const MESSAGE_BYTES_MAX: usize = 10 << 20;
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Bytes in a large batch: room for the largest message with the lengths of all its headers.
 pub const LARGE_BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
+/// Maximum size of a batch that a compaction has compressed again, in bytes.
+pub const SPARSE_BATCH_BYTES_MAX: usize = LARGE_BATCH_BYTES_MAX + (2 << 20);
 /// Bytes of a Kafka producer's records after decompression. They are never in memory together, so this only limits time.
 pub const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 /// Records in a batch, unless it is large.

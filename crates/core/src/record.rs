@@ -31,10 +31,13 @@
 //! 44  u32   length of the same batch in version 1
 //! 48  Kafka's record batch
 //! ```
+//!
+//! Version 3 is what a compaction leaves of a batch, see `sparse.rs`.
 
 mod exact;
 pub mod kafka;
 mod plain;
+mod sparse;
 mod timestamps;
 
 use bytes::Bytes;
@@ -48,12 +51,15 @@ use crate::{feature, limits};
 
 use self::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, RecordReader};
 use self::plain::{read_record, skip_record, write_record};
+pub use self::sparse::{is_sparse, messages_count};
 pub use self::timestamps::greatest_timestamp_ms;
 
 /// "HCB" and the format version.
 const MAGIC: u32 = u32::from_le_bytes(*b"HCB\x01");
 /// The same with a batch of Kafka's.
 const KAFKA_MAGIC: u32 = u32::from_le_bytes(*b"HCB\x02");
+/// The same with holes.
+const SPARSE_MAGIC: u32 = u32::from_le_bytes(*b"HCB\x03");
 /// Size of the batch header.
 pub const HEADER_BYTES: usize = 48;
 /// Smallest size of an encoded record.
@@ -113,6 +119,15 @@ pub struct ExactRecord {
     pub value: Option<Bytes>,
     /// Names and values.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// What a compaction needs to know of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecordKey<'b> {
+    /// `None` if the record has none.
+    pub key: Option<&'b [u8]>,
+    /// Whether the value is null, which deletes the key.
+    pub is_tombstone: bool,
 }
 
 /// The producer of a batch, used for deduplication. Sequence numbers count records per producer and partition, from
@@ -232,14 +247,16 @@ impl Batch {
     /// Any [`BatchError`] except `Record`.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         let header_bytes = match bytes.first_chunk().map(|magic| u32::from_le_bytes(*magic)) {
-            Some(MAGIC) => HEADER_BYTES,
+            Some(MAGIC | SPARSE_MAGIC) => HEADER_BYTES,
             Some(KAFKA_MAGIC) => HEADER_BYTES + kafka::HEADER_BYTES,
             _ => return Err(BatchError::Magic),
         };
         if bytes.len() < header_bytes {
             return Err(BatchError::Magic);
         }
-        if bytes.len() > limits::LARGE_BATCH_BYTES_MAX {
+        if bytes.len()
+            > if is_sparse(&bytes) { limits::SPARSE_BATCH_BYTES_MAX } else { limits::LARGE_BATCH_BYTES_MAX }
+        {
             return Err(BatchError::TooLarge(bytes.len()));
         }
         let expected = field_u32(&bytes, 4) as usize;
@@ -250,7 +267,11 @@ impl Batch {
             return Err(BatchError::Checksum);
         }
         let batch = Self { bytes };
-        check_count(if batch.is_kafka() { batch.records_count().min(1) } else { batch.records_count() })?;
+        if batch.is_sparse() {
+            batch.check_sparse()?;
+        } else {
+            check_count(if batch.is_kafka() { batch.records_count().min(1) } else { batch.records_count() })?;
+        }
         Ok(batch)
     }
 
@@ -260,7 +281,7 @@ impl Batch {
     /// Those of [`Batch::parse`].
     pub fn parse_plain(bytes: Bytes) -> Result<Self, BatchError> {
         match Self::parse(bytes)? {
-            batch if batch.is_kafka() => Err(BatchError::Magic),
+            batch if batch.is_kafka() || batch.is_sparse() => Err(BatchError::Magic),
             batch if batch.is_large() && batch.records_count() > 1 => {
                 Err(BatchError::TooLarge(batch.bytes.len()))
             }
@@ -281,11 +302,14 @@ impl Batch {
         is_large(&self.bytes)
     }
 
-    /// The same records in format version 1, which all clients and peers can read.
+    /// The same records in format version 1, which all clients and peers can read. Holes stay.
     ///
     /// # Errors
     /// [`BatchError::Kafka`] or [`BatchError::Record`] if they cannot be decoded.
     pub fn plain(&self) -> Result<Self, BatchError> {
+        if self.is_sparse() {
+            return self.sparse_plain();
+        }
         if self.is_kafka() { Self::build(self.producer(), &self.records()?) } else { Ok(self.clone()) }
     }
 
@@ -312,7 +336,9 @@ impl Batch {
         base_offset: u64,
         timestamp_ms: u64,
     ) -> Result<(), BatchError> {
-        if self.is_kafka() {
+        if self.is_sparse() {
+            self.write_sparse_kafka(out, base_offset, timestamp_ms)?;
+        } else if self.is_kafka() {
             kafka::place(out, base_offset, &self.bytes[HEADER_BYTES..]);
         } else {
             kafka::encode(out, base_offset, timestamp_ms, &self.records()?);
@@ -346,7 +372,7 @@ impl Batch {
         &self.bytes
     }
 
-    /// Number of records in the batch, at least 1.
+    /// Number of offsets that the batch covers, at least 1. Each has a record, unless the batch [is sparse](Self::is_sparse).
     #[must_use]
     pub fn records_count(&self) -> u32 {
         field_u32(&self.bytes, 12)
@@ -380,7 +406,7 @@ impl Batch {
     /// [`BatchError::Record`] for the first invalid record.
     pub fn records(&self) -> Result<Vec<Record>, BatchError> {
         // `collect` cannot know the length of results, and would grow its vector.
-        let mut records = Vec::with_capacity(self.records_count().min(limits::BATCH_RECORDS_MAX) as usize);
+        let mut records = Vec::with_capacity(self.messages_count().min(limits::BATCH_RECORDS_MAX) as usize);
         for record in self.each_record() {
             records.push(record?);
         }
@@ -392,14 +418,16 @@ impl Batch {
         self.records_from(0)
     }
 
-    /// Like [`Batch::each_record`], without the first records.
+    /// Like [`Batch::each_record`], without the first records. Holes do not count.
     pub fn records_from(&self, first: u32) -> impl Iterator<Item = Result<Record, BatchError>> + use<> {
-        let count = self.records_count();
-        let mut records = if self.is_kafka() {
-            EncodedRecords::Kafka(kafka::records_from(&self.bytes.slice(HEADER_BYTES..), first.min(count)))
+        let count = self.messages_count();
+        let dense = if self.is_sparse() { self.dense() } else { None };
+        let dense = dense.as_ref().unwrap_or(self);
+        let mut records = if dense.is_kafka() {
+            EncodedRecords::Kafka(kafka::records_from(&dense.bytes.slice(HEADER_BYTES..), first.min(count)))
         } else {
             EncodedRecords::Plain(Reader::new(
-                self.bytes.slice(self.position(HEADER_BYTES, first.min(count))..),
+                dense.bytes.slice(dense.position(HEADER_BYTES, first.min(count))..),
             ))
         };
         (first..count).map(move |index| records.read(index))
@@ -412,6 +440,9 @@ impl Batch {
     /// [`BatchError::Count`] if there is no such record, [`BatchError::Kafka`].
     pub fn part(&self, first: u32) -> Result<Self, BatchError> {
         let count = self.records_count();
+        if self.is_sparse() {
+            return self.sparse_part(first..count);
+        }
         if !self.is_kafka() || first >= count {
             return self.slice(first..count);
         }
@@ -428,6 +459,9 @@ impl Batch {
     /// # Errors
     /// [`BatchError::Count`] if there are no such records, and those of [`Batch::plain`].
     pub fn slice(&self, records: std::ops::Range<u32>) -> Result<Self, BatchError> {
+        if self.is_sparse() {
+            return self.sparse_part(records)?.plain();
+        }
         let count = records.end.min(self.records_count()).saturating_sub(records.start);
         check_count(count)?;
         if self.is_kafka() {
@@ -443,9 +477,12 @@ impl Batch {
     /// The same records in batches of at most `count` records, in format version 1 and without a producer.
     ///
     /// # Errors
-    /// [`BatchError::Count`] if `count` is 0, and those of [`Batch::plain`].
+    /// [`BatchError::Count`] if `count` is 0, [`BatchError::Magic`] for a batch with holes, and those of [`Batch::plain`].
     pub fn split(&self, count: u32) -> Result<Vec<Self>, BatchError> {
         check_count(count)?;
+        if self.is_sparse() {
+            return Err(BatchError::Magic);
+        }
         if self.is_kafka() {
             return self.plain()?.split(count);
         }
@@ -461,9 +498,13 @@ impl Batch {
         Ok(batches)
     }
 
-    /// The number of first records that have at most this many encoded bytes together. Compressed records count as one.
+    /// The number of first records that have at most this many encoded bytes together. Compressed records count as one, and so do
+    /// those with holes between them.
     #[must_use]
     pub fn records_within(&self, bytes: usize) -> u32 {
+        if self.is_sparse() {
+            return 0;
+        }
         let is_kafka = self.is_kafka();
         let mut at = if is_kafka { HEADER_BYTES + kafka::HEADER_BYTES } else { HEADER_BYTES };
         let end = at.saturating_add(bytes);
@@ -520,7 +561,7 @@ pub fn is_kafka(encoded: &[u8]) -> bool {
 /// Size of an encoded batch in format version 1, in which clients receive it. Also for batches that were not parsed yet.
 #[must_use]
 pub fn plain_bytes(encoded: &[u8]) -> usize {
-    if encoded.len() > HEADER_BYTES && field_u32(encoded, 0) == KAFKA_MAGIC {
+    if encoded.len() > HEADER_BYTES && field_u32(encoded, 0) != MAGIC {
         (field_u32(encoded, PLAIN_BYTES_AT) as usize).min(limits::LARGE_BATCH_BYTES_MAX)
     } else {
         encoded.len()
@@ -531,7 +572,7 @@ pub fn plain_bytes(encoded: &[u8]) -> usize {
 #[must_use]
 pub fn is_large(encoded: &[u8]) -> bool {
     encoded.len().max(plain_bytes(encoded)) > limits::BATCH_BYTES_MAX
-        || (encoded.len() > HEADER_BYTES && field_u32(encoded, 12) > limits::BATCH_RECORDS_MAX)
+        || messages_count(encoded) > limits::BATCH_RECORDS_MAX
 }
 
 /// The records of a batch that are not decoded yet.
@@ -560,6 +601,9 @@ impl Serialize for Batch {
 impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let batch = Self::parse(Bytes::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        if batch.is_sparse() {
+            return Err(D::Error::custom(BatchError::Magic));
+        }
         // The peer of a Kafka producer has decompressed and checked its batch. Others must not do it again.
         if !batch.is_kafka() {
             batch.check_records().map_err(D::Error::custom)?;

@@ -8,6 +8,7 @@ use super::annotations::{read_annotations, write_annotations};
 use super::{Annotations, Meta, Topic};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::ids::TopicId;
+use crate::key::Partitioner;
 use crate::limits;
 use crate::topic::{Name, Retention, read_name, read_retention, write_retention};
 
@@ -21,6 +22,25 @@ pub const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
 /// How many milliseconds it may be ahead.
 pub const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+/// See [`CompactionRules`], here and below.
+pub const LAG_MIN: &str = "min.compaction.lag.ms";
+/// In milliseconds.
+pub const LAG_MAX: &str = "max.compaction.lag.ms";
+/// From 0 to 1.
+pub const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+/// In milliseconds.
+pub const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
+/// In milliseconds.
+pub const SEGMENT_MS: &str = "segment.ms";
+/// In bytes.
+pub const SEGMENT_BYTES: &str = "segment.bytes";
+/// Begins the names of annotations that Kafka clients neither see nor replace.
+pub const OWN_PREFIX: &str = "hcube.";
+/// Set together with a [`CLEANUP_POLICY`] that includes `compact`, and never removed. Earlier versions accepted that policy, but kept
+/// all messages, so it has no effect without this annotation.
+pub const COMPACTED: &str = "hcube.compacted";
+/// The name of a [`Partitioner`].
+pub const PARTITIONER: &str = "hcube.partitioner";
 /// The default of [`TIMESTAMP_AFTER`].
 pub const TIMESTAMP_AFTER_DEFAULT_MS: i64 = 3_600_000;
 
@@ -46,6 +66,12 @@ pub struct TypedSettings {
     pub deletes: bool,
     /// Whether the messages of Kafka producers get the time of the leader.
     pub has_append_times: bool,
+    /// Whether older messages of a key are removed.
+    pub is_compacted: bool,
+    /// Whether that is the case, or was at some time.
+    pub may_have_holes: bool,
+    /// Assigns keys to partitions.
+    pub partitioner: Partitioner,
     before_ms_max: i64,
     after_ms_max: i64,
 }
@@ -62,6 +88,9 @@ impl TypedSettings {
             // Older versions have stored higher limits.
             message_bytes_max: message_bytes.map(|bytes| bytes.min(limits::MESSAGE_BYTES_MAX)),
             compacts: includes("compact"),
+            is_compacted: includes("compact") && annotations.contains_key(COMPACTED),
+            may_have_holes: annotations.contains_key(COMPACTED),
+            partitioner: annotations.get(PARTITIONER).and_then(|name| name.parse().ok()).unwrap_or_default(),
             deletes: includes("delete"),
             has_append_times: annotations.get(TIMESTAMP_TYPE).is_some_and(|kind| kind == "LogAppendTime"),
             before_ms_max: number(TIMESTAMP_BEFORE).unwrap_or(i64::MAX),
@@ -82,6 +111,40 @@ impl TypedSettings {
             return i64::MIN..=i64::MAX;
         }
         now_ms.saturating_sub(self.before_ms_max)..=now_ms.saturating_add(self.after_ms_max)
+    }
+}
+
+/// When the records of a topic are compacted. All times are in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct CompactionRules {
+    /// Younger records are not compacted.
+    pub lag_min_ms: u64,
+    /// Older records are compacted, however few they are.
+    pub lag_max_ms: u64,
+    /// The share of the bytes that must be new since the last compaction.
+    pub dirty_ratio: f64,
+    /// How long a tombstone stays after the values of its key are gone.
+    pub tombstone_ms: u64,
+    /// Kafka compacts a segment once it has this age or size. Low values therefore ask for early compactions.
+    pub segment_ms: u64,
+    /// See [`Self::segment_ms`].
+    pub segment_bytes: u64,
+}
+
+impl CompactionRules {
+    /// Reads the rules, if the topic is compacted. One that is missing or malformed has Kafka's default.
+    #[must_use]
+    pub fn of(annotations: &Annotations) -> Option<Self> {
+        let number =
+            |name, default| annotations.get(name).and_then(|value| value.parse().ok()).unwrap_or(default);
+        TypedSettings::of(annotations).is_compacted.then(|| Self {
+            lag_min_ms: number(LAG_MIN, 0),
+            lag_max_ms: number(LAG_MAX, u64::MAX),
+            dirty_ratio: annotations.get(DIRTY_RATIO).and_then(|value| value.parse().ok()).unwrap_or(0.5),
+            tombstone_ms: number(TOMBSTONE_RETENTION, 86_400_000),
+            segment_ms: number(SEGMENT_MS, 604_800_000),
+            segment_bytes: number(SEGMENT_BYTES, 1 << 30),
+        })
     }
 }
 
@@ -133,6 +196,12 @@ impl Meta {
     #[must_use]
     pub fn stored_settings(&self, topic: &Topic) -> StoredSettings {
         StoredSettings { retention: topic.retention, annotations: self.annotations(topic.id).clone() }
+    }
+
+    /// Whether a topic is compacted or was, see [`TypedSettings::may_have_holes`].
+    #[must_use]
+    pub fn may_have_holes(&self, topic: TopicId) -> bool {
+        self.annotations(topic).contains_key(COMPACTED)
     }
 
     /// The settings of a topic that have an effect, beside its retention. The defaults for an unknown topic.

@@ -63,6 +63,11 @@ impl Batch {
         leader_ms: u64,
         has_append_times: bool,
     ) -> Result<Vec<ExactRecord>, BatchError> {
+        if self.is_sparse() {
+            return self
+                .dense()
+                .map_or(Ok(Vec::new()), |dense| dense.exact_records(leader_ms, has_append_times));
+        }
         let timestamp_ms = leader_ms.cast_signed();
         if !self.is_kafka() {
             return self.each_record().map(|record| Ok(ExactRecord::new(record?, timestamp_ms))).collect();

@@ -16,13 +16,15 @@
 #[cfg(feature = "compression")]
 mod compression;
 mod records;
+mod selection;
 
 use std::ops::RangeInclusive;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-pub(super) use self::records::RecordReader;
 use self::records::{RecordOutline, read_deltas, skip_bytes, write_exact, write_record, write_renumbered};
+pub(super) use self::records::{RecordReader, key_of};
+pub(super) use self::selection::KafkaSelection;
 use super::{ExactRecord, Record};
 use crate::codec::DecodeError;
 use crate::limits::{
@@ -352,11 +354,24 @@ pub(super) fn end_of_record(bytes: &[u8], batch: usize, at: usize) -> usize {
 
 /// Appends records as a batch without a producer. All of them get the time at which the leader received them.
 pub fn encode(out: &mut Vec<u8>, base_offset: u64, timestamp_ms: u64, records: &[Record]) {
+    let span = u32::try_from(records.len()).unwrap_or(u32::MAX);
+    encode_at(out, (base_offset, span), timestamp_ms, records, 0..);
+}
+
+/// Like [`encode`], for records with these offset deltas in a span of offsets.
+pub(super) fn encode_at(
+    out: &mut Vec<u8>,
+    (base_offset, span): (u64, u32),
+    timestamp_ms: u64,
+    records: &[Record],
+    deltas: impl Iterator<Item = u32>,
+) {
     let begin = out.len();
     write_header(out, base_offset, LOG_APPEND_TIME, timestamp_ms.cast_signed(), records.len());
+    (&mut out[begin + LAST_OFFSET_DELTA_AT..]).put_u32(span.wrapping_sub(1));
     let mut body = Vec::new();
-    for (offset_delta, record) in (0..).zip(records) {
-        write_record(out, &mut body, offset_delta, record);
+    for (record, offset_delta) in records.iter().zip(deltas) {
+        write_record(out, &mut body, offset_delta.into(), record);
     }
     seal(&mut out[begin..]);
 }

@@ -1,6 +1,6 @@
 //! A single record in format version 1.
 
-use super::{BatchSummary, Record, field_u32};
+use super::{BatchSummary, NULL_VALUE_HEADER, Record, RecordKey, field_u32};
 use crate::codec::{DecodeError, Reader, Writer, length_u32};
 use crate::limits;
 
@@ -59,6 +59,21 @@ pub(super) fn skip_record(rest: &mut &[u8]) -> Result<BatchSummary, DecodeError>
         skip_bytes(&mut body, "header value")?;
     }
     Ok(BatchSummary { payload_bytes_max, has_headers: headers > 0 })
+}
+
+/// The key of the next record, and whether it has a value. Also returns all its bytes.
+#[inline]
+pub(super) fn next_key<'b>(rest: &mut &'b [u8]) -> Result<(RecordKey<'b>, &'b [u8]), DecodeError> {
+    let all = *rest;
+    let mut body = skip_bytes(rest, "record")?;
+    let (key_length, headers) = (skip_u32(&mut body, "key length")?, skip_u32(&mut body, "header count")?);
+    let key = (key_length != NO_KEY).then(|| skip(&mut body, key_length as usize, "key")).transpose()?;
+    let mut is_null = false;
+    for _ in 0..headers {
+        is_null |= skip_bytes(&mut body, "header name")? == NULL_VALUE_HEADER.as_bytes();
+        skip_bytes(&mut body, "header value")?;
+    }
+    Ok((RecordKey { key, is_tombstone: is_null && body.is_empty() }, &all[..all.len() - rest.len()]))
 }
 
 fn skip<'b>(rest: &mut &'b [u8], length: usize, what: &'static str) -> Result<&'b [u8], DecodeError> {

@@ -2,12 +2,17 @@
 //!
 //! All are in milliseconds since 1970.
 
-use super::kafka::TimeSource;
+use super::kafka::{KafkaBatchError, TimeSource};
+use super::sparse::content;
 use super::{Batch, BatchError, HEADER_BYTES, KAFKA_MAGIC, field_u32, kafka};
 
 /// The greatest timestamp of a stored batch. `None` if its records have to be decoded to find it.
 #[must_use]
 pub fn greatest_timestamp_ms(encoded: &[u8], leader_ms: u64) -> Option<i64> {
+    let encoded = content(encoded);
+    if encoded.is_empty() {
+        return Some(kafka::NO_TIMESTAMP);
+    }
     match time_source(encoded) {
         TimeSource::Unknown => None,
         TimeSource::Producer => Some(kafka::greatest_timestamp_ms(&encoded[HEADER_BYTES..])),
@@ -25,7 +30,7 @@ impl Batch {
     /// Where the timestamps come from. Other functions take those of the producer if that is unknown.
     #[must_use]
     pub fn time_source(&self) -> TimeSource {
-        time_source(&self.bytes)
+        time_source(content(&self.bytes))
     }
 
     /// The greatest timestamp of the records.
@@ -36,11 +41,11 @@ impl Batch {
         if let Some(known) = greatest_timestamp_ms(&self.bytes, leader_ms) {
             return Ok(known);
         }
-        let mut all = kafka::timestamps_ms(&self.bytes.slice(HEADER_BYTES..), self.records_count())?;
+        let mut all = self.timestamps_ms()?;
         all.try_fold(kafka::NO_TIMESTAMP, |greatest, timestamp| Ok(greatest.max(timestamp?)))
     }
 
-    /// Index and timestamp of the first record whose timestamp is not less than `from_ms`.
+    /// Offset delta and timestamp of the first record whose timestamp is not less than `from_ms`.
     ///
     /// # Errors
     /// [`BatchError::Kafka`].
@@ -49,15 +54,25 @@ impl Batch {
             return Ok(None);
         }
         if self.time_source() == TimeSource::Leader {
-            return Ok(Some((0, leader_ms.cast_signed())));
+            return Ok(self.deltas().next().map(|delta| (delta, leader_ms.cast_signed())));
         }
-        let all = kafka::timestamps_ms(&self.bytes.slice(HEADER_BYTES..), self.records_count())?;
-        for (index, timestamp) in (0..).zip(all) {
+        let all = self.timestamps_ms()?;
+        for (index, timestamp) in self.deltas().zip(all) {
             let timestamp = timestamp?;
             if timestamp >= from_ms {
                 return Ok(Some((index, timestamp)));
             }
         }
         Ok(None)
+    }
+
+    /// Those of a batch in Kafka's format.
+    fn timestamps_ms(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<i64, KafkaBatchError>> + use<>, KafkaBatchError> {
+        kafka::timestamps_ms(
+            &self.bytes.slice_ref(&content(&self.bytes)[HEADER_BYTES..]),
+            self.messages_count(),
+        )
     }
 }

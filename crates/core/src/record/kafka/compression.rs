@@ -1,10 +1,11 @@
-//! Decompresses the records of Kafka's batches. Only peers need it, so it is a feature of this crate.
+//! Decompresses and compresses the records of Kafka's batches. Only peers need it, so it is a feature of this crate.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, Cursor, Read, Write as _};
 
 use bytes::{Buf as _, Bytes};
 use flate2::bufread::MultiGzDecoder;
-use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+use flate2::write::GzEncoder;
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 
 use super::KafkaBatchError;
 
@@ -13,8 +14,10 @@ const SNAPPY_BLOCKS: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_BYTES: usize = 16;
 /// Bytes of a decompressed snappy block. Most clients write a batch as one block, which cannot be read in parts.
 const SNAPPY_BLOCK_BYTES_MAX: usize = 32 << 20;
-/// Bytes that a zstd decoder may need to look back.
-const WINDOW_BYTES_MAX: u64 = 8 << 20;
+/// Bytes of the snappy blocks that are written, as in Java.
+const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
+/// A zstd decoder may need to look back 2^23 bytes.
+const WINDOW_LOG_MAX: u32 = 23;
 
 /// A reader of `input` for the codec in the attributes of its batch. Its error has the kind `FileTooLarge` if it would have to
 /// allocate more than `limit` bytes at once.
@@ -28,10 +31,10 @@ pub(super) fn decoder(
         2 => Box::new(SnappyDecoder::new(input, limit.min(SNAPPY_BLOCK_BYTES_MAX))),
         3 => Box::new(lz4_flex::frame::FrameDecoder::new(input.reader())),
         4 => {
-            let mut frames = FrameDecoder::new();
-            frames.set_max_window_size(WINDOW_BYTES_MAX);
-            let decoder = StreamingDecoder::new_with_decoder(input.reader(), frames);
-            Box::new(decoder.map_err(|_| KafkaBatchError::Corrupt)?)
+            let mut decoder =
+                zstd::Decoder::with_buffer(input.reader()).map_err(|_| KafkaBatchError::Corrupt)?;
+            decoder.window_log_max(WINDOW_LOG_MAX).map_err(|_| KafkaBatchError::Corrupt)?;
+            Box::new(decoder)
         }
         _ => return Err(KafkaBatchError::UnknownCompression),
     })
@@ -73,5 +76,51 @@ impl Read for SnappyDecoder {
             self.block = Cursor::new(self.next_block()?);
         }
         self.block.read(out)
+    }
+}
+
+/// Compresses records piece by piece, in the form that all clients read.
+pub(super) enum Encoder {
+    Gzip(GzEncoder<Vec<u8>>),
+    Snappy(Vec<u8>),
+    Lz4(Box<FrameEncoder<Vec<u8>>>),
+    Zstd(zstd::Encoder<'static, Vec<u8>>),
+}
+
+impl Encoder {
+    pub fn new(codec: u16) -> io::Result<Self> {
+        Ok(match codec {
+            1 => Self::Gzip(GzEncoder::new(Vec::new(), flate2::Compression::default())),
+            2 => Self::Snappy([SNAPPY_BLOCKS, &1u32.to_be_bytes(), &1u32.to_be_bytes()].concat()),
+            3 => {
+                // Java's client reads no linked blocks.
+                let frame =
+                    FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
+                Self::Lz4(Box::new(FrameEncoder::with_frame_info(frame, Vec::new())))
+            }
+            _ => Self::Zstd(zstd::Encoder::new(Vec::new(), zstd::DEFAULT_COMPRESSION_LEVEL)?),
+        })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Gzip(encoder) => encoder.write_all(bytes),
+            Self::Snappy(out) => bytes.chunks(SNAPPY_BLOCK_BYTES).try_for_each(|block| {
+                let block = snap::raw::Encoder::new().compress_vec(block)?;
+                out.extend_from_slice(&crate::codec::length_u32(block.len()).to_be_bytes());
+                out.write_all(&block)
+            }),
+            Self::Lz4(encoder) => encoder.write_all(bytes),
+            Self::Zstd(encoder) => encoder.write_all(bytes),
+        }
+    }
+
+    pub fn finish(self) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Gzip(encoder) => encoder.finish(),
+            Self::Snappy(out) => Ok(out),
+            Self::Lz4(encoder) => Ok(encoder.finish()?),
+            Self::Zstd(encoder) => encoder.finish(),
+        }
     }
 }

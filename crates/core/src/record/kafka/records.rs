@@ -186,6 +186,13 @@ impl RecordOutline {
     }
 }
 
+/// The key of a record, and whether it has a value. An empty one with [`NULL_VALUE_HEADER`] is a value for Kafka's clients, and here.
+#[inline]
+pub(in super::super) fn key_of(mut body: &[u8]) -> Result<(Option<&[u8]>, bool), DecodeError> {
+    read_deltas(&mut body)?;
+    Ok((skip_bytes(&mut body, "key")?, read_length(&mut body, "value")?.is_some()))
+}
+
 /// Like Kafka's Java client, replaces the bytes of a header's name that are not UTF-8.
 fn read_record(mut body: Bytes) -> Result<Record, DecodeError> {
     read_deltas(&mut body)?;

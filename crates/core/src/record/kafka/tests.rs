@@ -253,7 +253,7 @@ mod compression {
                 encoder.write_all(records).unwrap();
                 encoder.finish().unwrap()
             }
-            _ => ruzstd::encoding::compress_to_vec(records, ruzstd::encoding::CompressionLevel::Fastest),
+            _ => zstd::encode_all(records, 1).unwrap(),
         };
         let mut out = batch[..HEADER_BYTES].to_vec();
         out[CHECKED_FROM + 1] |= codec;
