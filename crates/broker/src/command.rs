@@ -72,6 +72,8 @@ pub enum SlotCommand {
     UnregisterPublisher { name: Name },
     /// Tag 8, from [`hcube_core::feature::TIME_CORRECTIONS`] on: corrects the time of the slot.
     ChangeTime(TimeChange),
+    /// Tag 9, from [`hcube_core::feature::COMPACTION`] on: has the fields of a [`CompactionDecision`](crate::slot::CompactionDecision).
+    Compact { partition: PartitionId, below: u64, horizon: u64, next_horizon: u64, since_ms: u64 },
 }
 
 /// A change of a slot's time, see [`crate::slot::TimeCorrection`]. All times are in milliseconds since 1970.
@@ -115,6 +117,10 @@ pub enum GroupChange {
     Start { at: u64 },
     /// Removes the progress of a deleted group.
     Forget,
+    /// Finishes offsets whose records a compaction has removed, whatever their state.
+    Skip { first: u64, end: u64 },
+    /// Returns the last records of a lease before they are delivered. Unlike a release, it leaves the others leased in an ordered group.
+    Shorten { lease: u64, first: u64, end: u64 },
 }
 
 /// What a consumer reports about records that it has leased.
@@ -218,6 +224,11 @@ impl SlotCommand {
                 out.u8(kind);
                 out.u64(time_ms);
             }
+            Self::Compact { partition, below, horizon, next_horizon, since_ms } => {
+                out.u8(9);
+                write_partition(&mut out, *partition);
+                [below, horizon, next_horizon, since_ms].into_iter().for_each(|number| out.u64(*number));
+            }
         }
         out.into()
     }
@@ -256,6 +267,13 @@ impl SlotCommand {
                 (3, now_ms) => TimeChange::Undo { now_ms },
                 (kind, _) => return Err(DecodeError::Unknown { what: "time change", value: kind.into() }),
             }),
+            9 => Self::Compact {
+                partition: read_partition(&mut reader)?,
+                below: reader.u64("end of a compaction")?,
+                horizon: reader.u64("horizon")?,
+                next_horizon: reader.u64("next horizon")?,
+                since_ms: reader.u64("time")?,
+            },
             tag => return Err(DecodeError::Unknown { what: "slot command", value: tag.into() }),
         };
         reader.finish()?;

@@ -6,8 +6,10 @@
 
 pub mod address_book;
 pub mod command;
+pub mod compaction;
 pub mod coordinator;
 pub mod frame;
+pub mod holes;
 pub mod merge;
 pub mod open_batches;
 mod peer;
@@ -30,9 +32,10 @@ use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 pub use command::PartitionId;
 pub use frame::Frame;
 pub use merge::MergePolicy;
-pub use peer::{Peer, Status, recovered_in_epoch};
+pub use peer::{CompactionCounts, Peer, Status, recovered_in_epoch};
 pub use request::{Answer, Error, Reply, Request};
 
+use compaction::{CompactionStep, StepResult};
 use coordinator::{CoordinatorInput, CoordinatorOutput};
 use request::StoredBatch;
 use slot::SlotStateMachine;
@@ -55,6 +58,8 @@ pub struct Config {
     pub slot_state_bytes_max: usize,
     /// Selects the sorted files to merge.
     pub merge: MergePolicy,
+    /// Bytes that one step of a compaction writes, unless a single chunk has more. It needs that much free space.
+    pub compaction_step_bytes: u64,
     /// The newest feature level that this peer supports.
     pub feature_level: u32,
     /// Bytes of publishes that a peer still accepts from leaders after its disk became full. The log must have more space
@@ -72,6 +77,7 @@ impl Default for Config {
             base_bytes_max: 15 << 20,
             slot_state_bytes_max: limits::SLOT_STATE_BYTES_MAX,
             merge: MergePolicy::default(),
+            compaction_step_bytes: 64 << 20,
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
         }
@@ -149,6 +155,8 @@ pub enum Event {
     ReadDone { token: ReadToken, result: Result<Vec<StoredBatch>, ReadError> },
     /// Result of an [`Action::Flush`].
     Flushed { shard: ShardId, result: Result<Flushed, String> },
+    /// Result of an [`Action::Compact`].
+    Compacted(Result<StepResult, String>),
     /// This sorted file pins a log segment that holds little live data. Its batches should be copied, so that the
     /// segment can be deleted.
     UnderusedSegment(SortedFileId),
@@ -197,6 +205,8 @@ pub enum Action {
     Fetch(Fetch),
     /// Move records into a sorted file and encode the state that refers to it, then report [`Event::Flushed`].
     Flush(Flush),
+    /// Remove replaced records from some chunks, then report [`Event::Compacted`]. No other action waits for it.
+    Compact(CompactionStep),
     /// Append records of another replica to a sorted file, then report [`Event::Received`].
     Receive {
         /// The file. The first call creates it.
@@ -227,6 +237,8 @@ pub struct ReadPlan {
     pub max_bytes: u64,
     /// Stops after this many records, counted from `from`.
     pub max_records: u64,
+    /// Whether to return the batches without a record too, so that all offsets are covered.
+    pub keeps_holes: bool,
     /// Where to read, in order of offsets.
     pub sources: Vec<BatchSource>,
 }

@@ -6,7 +6,8 @@
 //!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes, `coordinator` passes on those
 //!   for Kafka's groups.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
-//!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them.
+//!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them,
+//!   `compaction` removes those that a later one with the same key replaces.
 //! - `tick` runs all periodic work.
 
 mod addresses;
@@ -15,6 +16,7 @@ mod call;
 mod calls;
 mod clock;
 mod coalesce;
+mod compaction;
 mod conf_step;
 mod consumer_groups;
 mod coordinator;
@@ -54,6 +56,8 @@ use crate::{Action, Config, Event, Frame, Now};
 use calls::{Call, CallId, Calls, Origin};
 use clock::Clocks;
 use coalesce::Coalescer;
+pub use compaction::CompactionCounts;
+use compaction::Compactions;
 use consumer_groups::{GroupKey, GroupQueue};
 use coordinator::CoordinatedPartitions;
 use flush::FlushQueue;
@@ -102,6 +106,7 @@ pub struct Peer {
     /// Nodes whose link broke recently, with the tick.
     broken_links: BTreeMap<NodeId, u64>,
     flushes: FlushQueue,
+    compactions: Compactions,
     searches: LogStartSearches,
     staging: BTreeMap<ShardId, Staging>,
     /// Bytes of records that catching up may still fetch in this tick.
@@ -176,7 +181,11 @@ impl Peer {
                     self.read_done(token, result);
                 }
             }
-            Event::Flushed { shard, result } => self.flushed(shard, result),
+            Event::Flushed { shard, result } => {
+                self.flushed(shard, result);
+                self.advance_compaction();
+            }
+            Event::Compacted(result) => self.compaction_stepped(result),
             Event::UnderusedSegment(file) => self.rewrite_file(file),
             Event::Received { file, result } => self.received(file, result),
             Event::Coordinator(output) => self.coordinator_output(output),

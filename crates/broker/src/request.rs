@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{GroupChange, PartitionId, PreviousRegistration};
 use crate::recovery::MetadataStatus;
-use crate::slot::{PublisherRegistration, TimeSpan};
+use crate::slot::{CompactionMarks, CompactionState, PublisherRegistration, TimeSpan};
 
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
@@ -206,6 +206,13 @@ pub enum Request {
         partition: u16,
         group: ConsumerGroupId,
     },
+    /// Returns how far a partition is compacted. Send it only from [`hcube_core::feature::COMPACTION`] on.
+    DescribeCompaction {
+        topic: TopicRef,
+        partition: u16,
+        /// Counts the records from this offset on.
+        from: u64,
+    },
 }
 
 /// Which peer can handle a request.
@@ -256,6 +263,7 @@ impl Request {
             Self::Pull(_) => read("pull", Route::AnyReplica),
             Self::DeleteRecords { .. } => idempotent_write("delete-records"),
             Self::Describe { .. } => read("describe", Route::Leader),
+            Self::DescribeCompaction { .. } => read("describe-compaction", Route::Leader),
             Self::TimeIndex { .. } => read("time-index", Route::Leader),
             Self::SlotOffsets { .. } => read("slot-offsets", Route::Leader),
             // A retry would take another epoch and fence the first one.
@@ -320,6 +328,7 @@ impl Request {
             | Self::Describe { topic, partition }
             | Self::TimeIndex { topic, partition, .. }
             | Self::OpenRuns { topic, partition, .. }
+            | Self::DescribeCompaction { topic, partition, .. }
             | Self::Coordinate { topic, partition, .. }
             | Self::Consume(Consume { topic, partition, .. })
             | Self::DescribeGroup { topic, partition, .. } => {
@@ -448,7 +457,7 @@ pub enum Answer {
     },
     Pulled {
         /// The first offset to deliver. The first batch may start with older records. They are not deleted, unless the
-        /// response is from a peer of feature level 1.
+        /// response is from a peer of feature level 1. In a compacted topic, batches may have holes in and between them.
         from: u64,
         batches: Vec<StoredBatch>,
         /// Records below this offset are committed. Other replicas may have a higher value.
@@ -499,6 +508,16 @@ pub enum Answer {
     NodeDisk(DiskStatus),
     /// In the order of their offsets.
     OpenRuns(Vec<OpenRun>),
+    /// The state of the leader's replica, and its number of records.
+    Compaction {
+        state: CompactionState,
+        messages: u64,
+    },
+    /// The response to [`Request::FetchRecords`] for a compacted partition, with the marks of the sender's replica.
+    CompactedRecords {
+        batches: Vec<StoredBatch>,
+        marks: CompactionMarks,
+    },
 }
 
 impl Answer {
@@ -506,7 +525,9 @@ impl Answer {
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Pulled { batches, .. } => batches.iter().map(|stored| 32 + stored.batch.len()).sum(),
+            Self::Pulled { batches, .. } | Self::CompactedRecords { batches, .. } => {
+                batches.iter().map(|stored| 32 + stored.batch.len()).sum()
+            }
             Self::Coordinated(body) => body.len(),
             _ => 0,
         }

@@ -3,7 +3,9 @@
 //! Every replica applies the same committed commands in log order. Only the locations of the records
 //! ([`partition::Chunk`]) differ between replicas.
 
+mod compaction;
 mod idle_producers;
+mod marks;
 pub mod partition;
 mod producers;
 pub mod progress;
@@ -22,6 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{PartitionId, SlotCommand};
 
+pub use compaction::DecisionTime;
+pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
 pub use partition::{Chunk, ChunkLocation, PartitionState};
 pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};
 pub use progress::GroupProgress;
@@ -138,6 +142,18 @@ impl SlotStateMachine {
                 }
                 None => Applied::NotOpen,
             },
+            SlotCommand::Compact { partition, below, horizon, next_horizon, since_ms } => {
+                let Some(partition) = self.partitions.get_mut(partition) else { return Applied::NotOpen };
+                let decision = CompactionDecision {
+                    below: *below,
+                    horizon: *horizon,
+                    next_horizon: *next_horizon,
+                    since_ms: *since_ms,
+                };
+                let next_offset = partition.next_offset();
+                partition.compaction_mut().decision.advance(decision, next_offset);
+                Applied::Done
+            }
             SlotCommand::Consume { .. } => unreachable!("handled by `apply`"),
             SlotCommand::RegisterPublisher { name, id, previous } => {
                 self.register_publisher(name, *id, *previous)
@@ -167,7 +183,10 @@ impl SlotStateMachine {
         let added = |bytes, is_new| if is_new { (bytes, 0) } else { (0, 0) };
         let removed = |bytes, exists| if exists { (0, bytes) } else { (0, 0) };
         match command {
-            SlotCommand::Publish { .. } | SlotCommand::LogStart { .. } | SlotCommand::ChangeTime(_) => (0, 0),
+            SlotCommand::Publish { .. }
+            | SlotCommand::LogStart { .. }
+            | SlotCommand::ChangeTime(_)
+            | SlotCommand::Compact { .. } => (0, 0),
             SlotCommand::Open { partition, .. } => {
                 added(partition::PARTITION_BYTES, !self.partitions.contains_key(partition))
             }
@@ -286,11 +305,26 @@ impl SlotStateMachine {
         }
     }
 
-    /// Replaces the chunks of a snapshot with those of this replica.
-    pub fn set_chunks(&mut self, mut chunks: impl FnMut(PartitionId, &PartitionState) -> Vec<Chunk>) {
+    /// Replaces the chunks of a snapshot and their marks with those of this replica.
+    pub fn set_chunks(
+        &mut self,
+        mut chunks: impl FnMut(PartitionId, &PartitionState) -> (Vec<Chunk>, CompactionMarks),
+    ) {
         for (id, partition) in &mut self.partitions {
-            let local = chunks(*id, partition);
+            let (local, marks) = chunks(*id, partition);
             partition.set_chunks(local);
+            partition.compaction_mut().marks = marks;
         }
+    }
+
+    /// Replaces chunks with what a compaction has left of them, and changes the marks. Returns false and changes nothing if one of them
+    /// has been joined or moved meanwhile.
+    pub fn compacted(
+        &mut self,
+        id: PartitionId,
+        replaced: &[(Chunk, Chunk)],
+        marks: CompactionMarks,
+    ) -> bool {
+        self.partitions.get_mut(&id).is_some_and(|partition| partition.compacted(replaced, marks))
     }
 }

@@ -13,6 +13,8 @@ pub struct EventCounters {
     pub torn_bytes: u64,
     /// Flushes into sorted files.
     pub flushes: u64,
+    /// Steps of compactions by key.
+    pub compaction_steps: u64,
     /// Flushes that left batches in log segments.
     pub left_in_segments: u64,
     /// Flushes that merged files.

@@ -55,6 +55,8 @@ pub(crate) struct Process {
     pub ticks: u64,
 }
 
+/// Room for 14 keys, so that many compactions take several passes.
+const KEY_MAP_BYTES: usize = 16 * 24;
 /// A feature level that only a later version supports. Seeds that begin at [`feature::OLDEST`] upgrade to it.
 pub(crate) const NEW_LEVEL: u32 = feature::NEWEST + 1;
 
@@ -253,7 +255,9 @@ impl Machine {
         peer.set_addresses(self.member_addresses(node));
         hcube_storage::remove_orphans(&self.disk, &recovery).map_err(|error| start_failure(&error))?;
         // The batches in the simulation are small.
-        let storage = Storage::new(self.disk.clone(), log.reader()).with_min_pinned_batch_bytes(1);
+        let storage = Storage::new(self.disk.clone(), log.reader())
+            .with_min_pinned_batch_bytes(1)
+            .with_key_map(hcube_core::key::KeyHasher::default(), KEY_MAP_BYTES);
         let durable = recovery.shards.iter().map(|(shard, found)| (*shard, found.hard_state)).collect();
         let process = Process {
             peer,

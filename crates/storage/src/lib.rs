@@ -1,16 +1,19 @@
-//! Executes the disk operations of a peer: reads, flushes and the storage of received records. Shared by the node
+//! Executes the disk operations of a peer: reads, flushes, compactions and the storage of received records. Shared by the node
 //! and the simulator.
 //!
 //! All operations are synchronous. A [`Storage`] can be shared between threads. It holds locks only to look up open
 //! files and to write received records.
 
+mod compaction;
 mod file_cache;
+mod key_map;
 mod pinned;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -18,11 +21,14 @@ use hcube_broker::command::{PartitionId, batch_of};
 use hcube_broker::request::StoredBatch;
 use hcube_broker::{BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState};
 use hcube_consensus::Fetch;
-use hcube_core::record::Batch;
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::key::KeyHasher;
+use hcube_core::record::{Batch, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
 use hcube_log::sorted::{self, Row, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
 
+pub use compaction::KEY_MAP_BYTES;
 use file_cache::{FileCache, read_error};
 use pinned::PinnedSegments;
 
@@ -54,6 +60,10 @@ pub struct Storage<D: Disk> {
     pinned: Mutex<Option<PinnedSegments>>,
     min_pinned_batch_bytes: u64,
     reserved_bytes: u64,
+    hasher: KeyHasher,
+    key_map_bytes: usize,
+    /// The keys of the compaction in progress, between its steps.
+    mapped: Mutex<Option<compaction::Mapped>>,
 }
 
 impl<D: Disk> Storage<D> {
@@ -67,7 +77,18 @@ impl<D: Disk> Storage<D> {
             pinned: Mutex::default(),
             min_pinned_batch_bytes: pinned::MIN_BATCH_BYTES,
             reserved_bytes: 0,
+            hasher: KeyHasher::default(),
+            key_map_bytes: KEY_MAP_BYTES,
+            mapped: Mutex::default(),
         }
+    }
+
+    /// Sets how compactions identify keys, and the memory for them.
+    #[must_use]
+    pub fn with_key_map(mut self, hasher: KeyHasher, bytes: usize) -> Self {
+        self.hasher = hasher;
+        self.key_map_bytes = bytes;
+        self
     }
 
     /// Sets the average batch size from which flushes leave batches in pinned log segments instead of copying them.
@@ -211,13 +232,16 @@ impl<D: Disk> Storage<D> {
                 (single_row(self.batch_at(*position).map(stored), Some(*position)), None)
             }
             BatchSource::File { file, end, newest_ms } => match self.files.open(file) {
-                Ok(open) => (None, Some((open.range(topic, partition, input.first..*end), *newest_ms))),
+                Ok(open) => (
+                    None,
+                    Some((open.range(topic, partition, input.first..*end), input.first..*end, *newest_ms)),
+                ),
                 Err(error) => (Some(Err(io::Error::other(error))), None),
             },
         };
-        let many = many.into_iter().flat_map(|(rows, newest_ms)| {
+        let many = many.into_iter().flat_map(|(rows, offsets, newest_ms)| {
             rows.map(move |row| {
-                let row = row.map_err(io::Error::other)?;
+                let row = cut_hole(row.map_err(io::Error::other)?, &offsets);
                 Ok((Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, None))
             })
         });
@@ -323,7 +347,7 @@ impl<D: Disk> Storage<D> {
             }
         }
         for row in open.range(topic, partition, from..end) {
-            let row = row.map_err(|error| read_error(&error))?;
+            let row = cut_hole(row.map_err(|error| read_error(&error))?, &(from..end));
             from = row.end_offset();
             let Row { base_offset, batch, .. } = row;
             let timestamp_ms = row.timestamp_ms.min(newest_ms);
@@ -363,7 +387,7 @@ impl ReadResult<'_> {
     /// Whether a batch with this timestamp is too old. Only the first ones are: after a correction of the slot's time, later
     /// batches may have earlier timestamps.
     fn skips(&self, timestamp_ms: u64) -> bool {
-        self.batches.is_empty() && timestamp_ms < self.plan.timestamp_ms
+        self.next.is_none() && timestamp_ms < self.plan.timestamp_ms
     }
 
     /// Adds a batch, unless it is too old or exceeds the limits of the plan. Returns whether the plan needs more.
@@ -383,9 +407,18 @@ impl ReadResult<'_> {
             return Err(ReadError::Failed(message));
         }
         let end = base_offset + u64::from(parsed.records_count());
-        self.records += end.saturating_sub(base_offset.max(self.plan.from));
-        self.bytes = bytes;
         self.next = Some(end);
+        let skipped = self.plan.from.saturating_sub(base_offset);
+        let records = if parsed.is_sparse() && !self.plan.keeps_holes {
+            parsed.deltas().filter(|delta| u64::from(*delta) >= skipped).count() as u64
+        } else {
+            u64::from(parsed.records_count()).saturating_sub(skipped)
+        };
+        if records == 0 && parsed.is_sparse() {
+            return Ok(true);
+        }
+        self.records += records;
+        self.bytes = bytes;
         if base_offset < self.plan.log_start {
             let from = self.plan.from.max(self.plan.log_start);
             let part = part_from(&parsed, base_offset, from)?;
@@ -397,6 +430,20 @@ impl ReadResult<'_> {
             self.batches.push(batch);
         }
         Ok(self.bytes < self.plan.max_bytes && self.records < self.plan.max_records)
+    }
+}
+
+/// Limits a row without records to these offsets. Replicas join their holes differently, so one may reach beyond its chunk.
+fn cut_hole(row: Row, offsets: &Range<u64>) -> Row {
+    let (first, end) = (row.base_offset.max(offsets.start), row.end_offset().min(offsets.end));
+    let is_hole = is_sparse(&row.batch) && messages_count(&row.batch) == 0;
+    match u32::try_from(end.saturating_sub(first)) {
+        Ok(records @ 1..)
+            if is_hole && records < row.records && !failpoints::is_enabled(Failpoint::HoleNotCut) =>
+        {
+            Row { base_offset: first, records, batch: Batch::hole(records).bytes().clone(), ..row }
+        }
+        _ => row,
     }
 }
 

@@ -72,7 +72,16 @@ fn flush(shard: ShardId, generation: u64, inputs: Vec<FlushInput>) -> Flush {
 
 fn plan(from: u64, sources: Vec<BatchSource>) -> ReadPlan {
     let (max_bytes, max_records) = (1 << 20, 1000);
-    ReadPlan { partition: PARTITION, from, log_start: 0, timestamp_ms: 0, max_bytes, max_records, sources }
+    ReadPlan {
+        partition: PARTITION,
+        from,
+        log_start: 0,
+        timestamp_ms: 0,
+        max_bytes,
+        max_records,
+        keeps_holes: false,
+        sources,
+    }
 }
 
 #[test]

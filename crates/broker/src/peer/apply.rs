@@ -114,6 +114,9 @@ impl Peer {
                 self.group_changes_applied((shard, *partition, *consumer_group), entry, changes);
             }
             (SlotCommand::LogStart { .. }, _) => self.flushes.records_deleted(shard),
+            (SlotCommand::Compact { partition, .. }, _) => {
+                self.compactions.add_due((shard, *partition), self.now.mono_ms)
+            }
             // Publishes wait for the new time.
             (SlotCommand::ChangeTime(_), _) => self.retry_parked(Some(shard)),
             _ => {}

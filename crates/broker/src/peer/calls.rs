@@ -96,6 +96,8 @@ pub(super) struct Call {
     pub connection: Option<PublishConnection>,
     /// Set if such a publish is forwarded.
     pub order: Option<PublishOrder>,
+    /// Those of the replica when it planned to read records for another one, if the partition is compacted.
+    pub marks: Option<Box<crate::slot::CompactionMarks>>,
 }
 
 impl Call {
@@ -115,6 +117,7 @@ impl Call {
             poll: None,
             connection: None,
             order: None,
+            marks: None,
         }
     }
 

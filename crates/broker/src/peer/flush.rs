@@ -59,6 +59,19 @@ impl FlushQueue {
         self.requested.extend(shards.into_iter().filter(|shard| Some(*shard) != in_progress));
     }
 
+    /// Requests a flush, unless the shard has one in progress. Returns whether it did.
+    pub fn request_if_idle(&mut self, shard: ShardId) -> bool {
+        self.in_progress.as_ref().is_none_or(|in_progress| in_progress.shard != shard)
+            && self.requested.insert(shard)
+    }
+
+    /// Whether files of this shard are being merged.
+    pub fn is_merging(&self, shard: ShardId) -> bool {
+        self.in_progress
+            .as_ref()
+            .is_some_and(|in_progress| in_progress.shard == shard && !in_progress.merged.is_empty())
+    }
+
     /// The next shard, and whether to merge its files.
     fn take_next(&mut self) -> Option<(ShardId, bool)> {
         let next = self.requested.range((Excluded(self.last), Unbounded)).next();
@@ -118,7 +131,8 @@ impl Peer {
 
     fn flush_slot(&mut self, shard: ShardId, merges: bool) {
         let Some(indexes) = self.shards.indexes(shard) else { return };
-        let Some(replica) = self.slots.get(&shard) else { return };
+        let Some(replica) = self.slots.get_mut(&shard) else { return };
+        let merges = std::mem::take(&mut replica.has_new_chunks) || merges;
         let merged = if merges || replica.files.len() > FILES_MAX {
             self.files_to_merge(shard)
         } else {
@@ -151,7 +165,7 @@ impl Peer {
 
     /// The files of a slot to merge now.
     fn files_to_merge(&mut self, shard: ShardId) -> BTreeSet<SortedFileId> {
-        if !self.flushes.may_merge(shard, self.ticks) {
+        if !self.flushes.may_merge(shard, self.ticks) || self.compactions.is_reading(shard) {
             return BTreeSet::new();
         }
         let Some(replica) = self.slots.get(&shard) else { return BTreeSet::new() };
@@ -255,8 +269,11 @@ impl Peer {
             let unused: u64 =
                 files.iter().filter(|file| file.live_bytes == 0).map(FileUsage::dead_bytes).sum();
             let frees_much = unused > replica.state_bytes as u64 || (unused > 0 && self.disk_full);
-            let may_merge = self.flushes.may_merge(shard, self.ticks);
-            if frees_much || (may_merge && !self.config.merge.select_files(&files).is_empty()) {
+            let may_merge = self.flushes.may_merge(shard, self.ticks) && !self.compactions.is_reading(shard);
+            if frees_much
+                || replica.has_new_chunks
+                || (may_merge && !self.config.merge.select_files(&files).is_empty())
+            {
                 self.flushes.merges.insert(shard);
             }
         }

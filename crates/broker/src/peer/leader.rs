@@ -152,6 +152,7 @@ impl Peer {
             | Request::DescribeGroup { .. }
             | Request::OpenRuns { .. }
             | Request::TimeIndex { .. }
+            | Request::DescribeCompaction { .. }
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
             | Request::AlterTopic { .. }
@@ -323,6 +324,15 @@ impl Peer {
                 self.check_exists(topic, *partition)?;
                 let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
                 Ok(Answer::TimeIndex(replica.slot.time_spans((topic.id, *partition))))
+            }
+            Request::DescribeCompaction { topic, partition, from } => {
+                self.check_exists(topic, *partition)?;
+                let state =
+                    self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
+                let (state, messages) = state
+                    .map(|state| (state.compaction(), state.messages(&(*from..u64::MAX))))
+                    .unwrap_or_default();
+                Ok(Answer::Compaction { state, messages })
             }
             Request::SlotOffsets { partitions, .. } => {
                 let slot = self.slots.get(&shard).map(|replica| &replica.slot);

@@ -108,6 +108,15 @@ impl Peer {
         let state = self.state_of(shard, pull).unwrap_or(&empty);
         let (start, end) = (state.log_start(), state.next_offset());
         let leads = self.is_ready_leader(shard);
+        let is_compacted = state.may_have_holes() || self.meta.may_have_holes(pull.topic.id);
+        if is_compacted
+            && !leads
+            && pull.replica.is_none()
+            && !failpoints::is_enabled(Failpoint::FollowerServesCompacted)
+        {
+            // A follower cannot know whether it has values whose tombstones the leader has dropped.
+            return Ok(PullStep::RedirectToLeader);
+        }
         // Otherwise the local state may be too old to decide.
         let is_final = call.confirmed || pull.replica.is_some();
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
@@ -151,6 +160,11 @@ impl Peer {
             // Such a pull only returns the offsets of the partition.
             return Ok(PullStep::Answer(self.pulled(shard, pull, from, Vec::new())));
         }
+        if pull.replica.is_none()
+            && self.state_of(shard, pull).is_some_and(|state| state.may_have_deleted_values(from))
+        {
+            return Err(Blocked::Park);
+        }
         let partition = (pull.topic.id, pull.partition);
         let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
         let max_records = pull.max_records.into();
@@ -163,7 +177,16 @@ impl Peer {
         };
         let cuts = !failpoints::is_enabled(Failpoint::DeletedRecordsRead);
         let log_start = if cuts { self.log_start(shard, pull) } else { 0 };
-        let plan = ReadPlan { partition, from, log_start, timestamp_ms, max_bytes, max_records, sources };
+        let plan = ReadPlan {
+            partition,
+            from,
+            log_start,
+            timestamp_ms,
+            max_bytes,
+            max_records,
+            keeps_holes: false,
+            sources,
+        };
         Ok(PullStep::Read(plan))
     }
 
@@ -200,11 +223,13 @@ impl Peer {
         if state.chunks_from(from).next().is_none_or(|chunk| chunk.first > from) {
             return None;
         }
+        // Any chunk in a file may have only holes from this offset on.
+        let mut has_record = false;
         for chunk in state.chunks_from(from) {
-            if !sources.is_empty() && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records))
-            {
+            if has_record && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records)) {
                 break;
             }
+            has_record |= !state.may_have_holes() || matches!(chunk.location, ChunkLocation::Log(_));
             bytes += chunk.bytes;
             sources.push(self.source(shard, chunk)?);
         }
@@ -253,7 +278,10 @@ impl Peer {
             }
             // The replica that catches up retries failed reads.
             Request::FetchRecords { from, .. } => {
-                let answer = result.map(|batches| staging::pulled(*from, batches));
+                let answer = result.map(|batches| match call.marks.as_deref() {
+                    Some(marks) => Answer::CompactedRecords { batches, marks: *marks },
+                    None => staging::pulled(*from, batches),
+                });
                 self.finish(id, answer.map_err(|error| Error::Read(error.to_string())));
             }
             _ => {}
@@ -273,6 +301,17 @@ impl Peer {
             error => Error::Read(error.to_string()),
         })?;
         let Some(first) = batches.first().map(|batch| batch.base_offset) else {
+            if pull.replica.is_some()
+                && self.state_of(shard, pull).is_some_and(PartitionState::may_have_holes)
+            {
+                // The sender of a snapshot has removed the last records. Those that replace them are still to come from the log.
+                let from = if let StartPosition::Offset(from) = pull.from {
+                    from
+                } else {
+                    self.log_start(shard, pull)
+                };
+                return Ok(PullStep::Answer(self.pulled(shard, pull, from, Vec::new())));
+            }
             if !matches!(pull.from, StartPosition::Timestamp(_)) {
                 return Err(Error::Read("no records at the planned location".to_owned()).into());
             }

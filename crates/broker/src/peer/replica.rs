@@ -60,6 +60,10 @@ pub(super) struct SlotReplica {
     pub live_bytes: u64,
     /// Size of the deleted batches in sorted files.
     pub dead_bytes: u64,
+    /// Whether a compaction has changed chunks since the last flush began.
+    pub has_new_chunks: bool,
+    /// The tick at which records were last sent to a replica that catches up.
+    pub records_sent_tick: Option<u64>,
 }
 
 impl SlotReplica {
@@ -75,6 +79,8 @@ impl SlotReplica {
             state_bytes: 0,
             live_bytes: 0,
             dead_bytes: 0,
+            has_new_chunks: false,
+            records_sent_tick: None,
         }
     }
 }

@@ -99,6 +99,7 @@ impl Peer {
             links: BTreeMap::new(),
             broken_links: BTreeMap::new(),
             flushes,
+            compactions: super::Compactions::default(),
             searches: LogStartSearches::default(),
             staging: BTreeMap::new(),
             staging_budget_bytes: 0,

@@ -16,7 +16,7 @@ use super::calls::CallId;
 use super::clock::RetentionTime;
 use crate::command::{PartitionId, SlotCommand};
 use crate::request::StoredBatch;
-use crate::slot::{Chunk, PartitionState};
+use crate::slot::{Chunk, DecisionTime, PartitionState};
 use crate::{Action, ReadError, ReadPlan, ReadToken};
 
 /// A partition may exceed its size limit by this share of it, so that large partitions are not read for each new batch.
@@ -102,6 +102,9 @@ impl Peer {
             let time = self.retention_time(shard);
             let certain = time.filter(|time| time.keep_until_ms == 0);
             self.clocks.retention_ms.extend(certain.map(|time| (shard, time.now_ms)));
+            if let Some(RetentionTime { now_ms, keep_until_ms }) = time {
+                self.decide_compactions(shard, DecisionTime { now_ms, keep_until_ms });
+            }
             let Some(replica) = self.slots.get(&shard) else { continue };
             for (partition, state) in replica.slot.partitions() {
                 let Some(topic) = self.meta.topic_by_id(partition.0) else { continue };
@@ -168,7 +171,16 @@ impl Peer {
         let token = self.calls.new_id();
         self.searches.current = Some((token, key, search));
         let (from, log_start, timestamp_ms, max_records) = (search.next, 0, 0, u64::MAX);
-        let plan = ReadPlan { partition, from, log_start, timestamp_ms, max_bytes, max_records, sources };
+        let plan = ReadPlan {
+            partition,
+            from,
+            log_start,
+            timestamp_ms,
+            max_bytes,
+            max_records,
+            keeps_holes: true,
+            sources,
+        };
         self.actions.push(Action::Read { token: ReadToken(token), plan });
     }
 

@@ -2,22 +2,24 @@
 //! missing records, and installs the snapshot when all of them are durable.
 //!
 //! Committed records are identical on all replicas, so local and already fetched records are never fetched again, even
-//! if another leader offers another snapshot.
+//! if another leader offers another snapshot. The exception is a compacted partition whose sender has dropped a tombstone
+//! for which this replica may still have a value. It is fetched from its start.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::record::{Batch, greatest_timestamp_ms};
+use hcube_core::record::{Batch, greatest_timestamp_ms, messages_count};
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use super::Peer;
 use super::calls::{Call, CallId, CallState, Origin};
+use super::replica::SlotReplica;
 use crate::command::PartitionId;
 use crate::request::{Answer, Error, Request, StoredBatch};
-use crate::slot::{Chunk, ChunkLocation, PartitionState, SlotStateMachine};
-use crate::{Action, ReadPlan, ReadToken, ReceiveError};
+use crate::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState, SlotStateMachine};
+use crate::{Action, BatchSource, ReadPlan, ReadToken, ReceiveError};
 
 /// Bytes of records that catching up may fetch per tick. Limits its share of network and disk.
 pub(super) const STAGING_BYTES_PER_TICK: u64 = 8 << 20;
@@ -52,11 +54,23 @@ pub(super) struct Staging {
     files: Vec<SortedFileMeta>,
     /// The records in these files, by partition.
     received: BTreeMap<PartitionId, Vec<Chunk>>,
+    copies: Copies,
     /// The incomplete file.
     writing: Option<IncompleteFile>,
     step: Step,
     /// Whether the disk had no space for the records.
     pub is_full: bool,
+}
+
+/// What is known about the compaction of the received records.
+#[derive(Debug, Default)]
+struct Copies {
+    /// The marks of the received records of each partition.
+    marks: BTreeMap<PartitionId, CompactionMarks>,
+    /// Partitions with records that came from a compacted replica.
+    compacted: BTreeSet<PartitionId>,
+    /// Partitions whose local records are not used.
+    replaced: BTreeSet<PartitionId>,
 }
 
 /// When to continue.
@@ -74,9 +88,63 @@ struct IncompleteFile {
     file: SortedFileId,
     bytes: u64,
     chunks: Vec<(PartitionId, Chunk)>,
+    /// The end of its last records, also if they are no longer wanted.
+    last: (PartitionId, u64),
+}
+
+impl Copies {
+    /// The local state of a partition, if its records are used for a snapshot that begins at this offset.
+    fn own<'s>(
+        &self,
+        own: &'s SlotStateMachine,
+        id: PartitionId,
+        log_start: u64,
+    ) -> Option<&'s PartitionState> {
+        own.partition(id).filter(|own| own.next_offset() > log_start && !self.replaced.contains(&id))
+    }
+
+    /// The marks of the local and the received records together. `None` if there are no records.
+    fn marks(&self, own: Option<&PartitionState>, id: PartitionId) -> Option<CompactionMarks> {
+        let own = own
+            .map(|own| own.compaction().marks)
+            .filter(|_| !failpoints::is_enabled(Failpoint::SendersMarksTaken));
+        own.into_iter().chain(self.marks.get(&id).copied()).reduce(CompactionMarks::with)
+    }
 }
 
 impl Staging {
+    /// Decides whether the records from an offset on fit those before them, given the marks of their sender. If not, the partition is
+    /// fetched again.
+    fn accepts(
+        &mut self,
+        own: &SlotStateMachine,
+        id: PartitionId,
+        from: u64,
+        sender: Option<CompactionMarks>,
+    ) -> bool {
+        let piece = sender.unwrap_or_default().of_part(from);
+        let log_start = self.state.partition(id).map_or(0, PartitionState::log_start);
+        let before = self.copies.marks(self.copies.own(own, id, log_start), id);
+        let may_miss_tombstone = before.is_some_and(|before| before.compacted < piece.dropped);
+        if may_miss_tombstone && !failpoints::is_enabled(Failpoint::OwnRecordsKept) {
+            self.copies.marks.remove(&id);
+            self.copies.replaced.insert(id);
+            self.received.remove(&id);
+            self.writing
+                .iter_mut()
+                .for_each(|writing| writing.chunks.retain(|(partition, _)| *partition != id));
+            self.find_missing(own);
+            return false;
+        }
+        if piece.dropped > 0 && self.copies.own(own, id, log_start).is_none() {
+            // The log may still add records to the local replica.
+            self.copies.replaced.insert(id);
+        }
+        self.copies.marks.entry(id).and_modify(|marks| *marks = marks.with(piece)).or_insert(piece);
+        self.copies.compacted.extend(sender.map(|_| id));
+        true
+    }
+
     /// Determines the records that are neither in the local replica nor received.
     fn find_missing(&mut self, own: &SlotStateMachine) {
         let mut received: BTreeMap<PartitionId, u64> = BTreeMap::new();
@@ -87,7 +155,8 @@ impl Staging {
             *end = chunk.end.max(*end);
         }
         let missing = |(id, partition): (PartitionId, &PartitionState)| {
-            let local = own.partition(id).map_or(0, PartitionState::next_offset);
+            let local =
+                self.copies.own(own, id, partition.log_start()).map_or(0, PartitionState::next_offset);
             let received = received.get(&id).copied().unwrap_or_default();
             let from = partition.log_start().max(local).max(received);
             (from < partition.next_offset()).then_some(MissingRecords {
@@ -103,7 +172,7 @@ impl Staging {
     /// break its order.
     fn is_file_complete(&self) -> bool {
         self.writing.as_ref().is_some_and(|writing| {
-            let last = writing.chunks.last().map(|(partition, chunk)| (*partition, chunk.end));
+            let last = Some(writing.last);
             let next = self.missing.front().map(|missing| (missing.partition, missing.from));
             next.is_none() || next < last || writing.bytes >= FILE_BYTES_MAX
         })
@@ -117,7 +186,7 @@ impl Staging {
     ) -> SnapshotData {
         let received = std::mem::take(&mut self.received);
         self.state.set_chunks(|id, partition| {
-            let own = own.partition(id);
+            let own = self.copies.own(own, id, partition.log_start());
             let end = own.map_or(0, PartitionState::next_offset);
             let local = own.into_iter().flat_map(PartitionState::chunks).copied();
             let fetched = received.get(&id).into_iter().flatten().filter(|chunk| chunk.end > end);
@@ -130,14 +199,17 @@ impl Staging {
             let cut = |chunk: Chunk| {
                 let end = chunk.end.min(state.end);
                 let timestamp_ms = partition.chunk_timestamp_ms(end - 1).unwrap_or(chunk.timestamp_ms);
-                Chunk { end, timestamp_ms, ..chunk }
+                Chunk { end, timestamp_ms, holes: chunk.holes.min(end - chunk.first), ..chunk }
             };
             let chunks: Vec<Chunk> = local.chain(fetched).filter(within).map(cut).collect();
             assert!(
                 chunks.is_sorted_by(|one, next| one.end <= next.first),
                 "overlapping records in a snapshot"
             );
-            chunks
+            let is_compacted =
+                self.copies.compacted.contains(&id) || own.is_some_and(PartitionState::may_have_holes);
+            let marks = self.copies.marks(own, id).filter(|_| is_compacted);
+            (chunks, marks.unwrap_or_default().below(state.end))
         });
         let used = self.state.files();
         let files = own_files.values().chain(&self.files).filter(|file| used.contains(&file.id)).copied();
@@ -180,11 +252,23 @@ impl Peer {
         let before = self.staging.remove(&shard);
         let is_full = before.as_ref().is_some_and(|before| before.is_full);
         let step = before.as_ref().map_or(Step::Tick(0), |before| before.step);
-        let (files, received, writing) =
-            before.map(|before| (before.files, before.received, before.writing)).unwrap_or_default();
+        let (files, received, copies, writing) = before
+            .map(|before| (before.files, before.received, before.copies, before.writing))
+            .unwrap_or_default();
         let missing = VecDeque::new();
-        let mut staging =
-            Staging { from, index, envelope, state, missing, files, received, writing, step, is_full };
+        let mut staging = Staging {
+            from,
+            index,
+            envelope,
+            state,
+            missing,
+            files,
+            received,
+            copies,
+            writing,
+            step,
+            is_full,
+        };
         staging.find_missing(&replica.slot);
         self.staging.insert(shard, staging);
         self.advance_staging(shard);
@@ -203,11 +287,14 @@ impl Peer {
             return self.cancel_staging(shard);
         }
         if staging.is_file_complete() {
-            let Some(IncompleteFile { file, chunks, .. }) = &staging.writing else { return };
-            let partition = chunks.last().map_or_else(Default::default, |(partition, _)| *partition);
+            let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing else { return };
             staging.step = Step::Busy;
-            let (file, batches) = (*file, Vec::new());
-            return self.actions.push(Action::Receive { file, partition, batches, is_last: true });
+            return self.actions.push(Action::Receive {
+                file,
+                partition,
+                batches: Vec::new(),
+                is_last: true,
+            });
         }
         let missing =
             staging.missing.front().filter(|_| !failpoints::is_enabled(Failpoint::SnapshotBeforeRecords));
@@ -243,15 +330,16 @@ impl Peer {
     ) {
         let Some(staging) = self.staging.get_mut(&shard) else { return };
         staging.step = Step::Tick(self.ticks);
-        let Some(missing) = staging.missing.front_mut() else { return self.advance_staging(shard) };
+        let Some(missing) = staging.missing.front().copied() else { return self.advance_staging(shard) };
         let matches_next = |request: &Request| {
             matches!(request, Request::FetchRecords { partition, from, .. }
                 if (*partition, *from) == (missing.partition, missing.from))
         };
-        let batches = match result {
+        let (batches, marks) = match result {
             // The response belongs to an earlier snapshot.
             _ if !matches_next(request) => return self.advance_staging(shard),
-            Ok(Answer::Pulled { batches, .. }) => batches,
+            Ok(Answer::Pulled { batches, .. }) => (batches, None),
+            Ok(Answer::CompactedRecords { batches, marks }) => (batches, Some(marks)),
             _ => {
                 staging.step = Step::Tick(self.ticks + RETRY_TICKS);
                 return;
@@ -263,16 +351,22 @@ impl Peer {
             staging.missing.pop_front();
             return self.advance_staging(shard);
         };
-        missing.from = chunk.end;
-        if missing.from >= missing.end {
+        let Some(SlotReplica { replica, slot: own, .. }) = self.slots.get(&shard) else { return };
+        if !staging.accepts(own, partition, chunk.first, marks) {
+            return self.advance_staging(shard);
+        }
+        staging.missing[0].from = chunk.end;
+        if chunk.end >= missing.end {
             staging.missing.pop_front();
         }
-        let replica = self.slots.get(&shard).map(|replica| replica.replica).unwrap_or_default();
+        let replica = *replica;
         let writing = staging.writing.get_or_insert_with(|| IncompleteFile {
             file: SortedFileId { shard, replica, generation: self.rng.next_u64() },
             bytes: 0,
             chunks: Vec::new(),
+            last: (partition, 0),
         });
+        writing.last = (partition, chunk.end);
         writing.bytes += chunk.bytes;
         let location = ChunkLocation::File(writing.file);
         match writing.chunks.last_mut() {
@@ -383,13 +477,32 @@ impl Peer {
             return self.finish(id, Ok(pulled(from, Vec::new())));
         }
         let max_bytes = self.config.fetch_bytes.into();
-        let Some(sources) = self.sources(shard, partition, from, max_bytes, end - from) else {
+        let marks =
+            state.filter(|state| state.may_have_holes()).map(|state| Box::new(state.compaction().marks));
+        let Some(mut sources) = self.sources(shard, partition, from, max_bytes, end - from) else {
             return self.finish(id, Err(Error::Read("the location of the records is unknown".to_owned())));
         };
+        for source in &mut sources {
+            if let BatchSource::File { end: file_end, .. } = source {
+                // A hole may reach further.
+                *file_end = end.min(*file_end);
+            }
+        }
+        self.calls.get_mut(id).into_iter().for_each(|call| call.marks.clone_from(&marks));
+        self.slots.entry(shard).and_modify(|replica| replica.records_sent_tick = Some(self.ticks));
         self.calls.set_state(id, CallState::Disk);
         // A replica stores complete batches.
         let (log_start, timestamp_ms, max_records) = (0, 0, end - from);
-        let plan = ReadPlan { partition, from, log_start, timestamp_ms, max_bytes, max_records, sources };
+        let plan = ReadPlan {
+            partition,
+            from,
+            log_start,
+            timestamp_ms,
+            max_bytes,
+            max_records,
+            keeps_holes: true,
+            sources,
+        };
         self.actions.push(Action::Read { token: ReadToken(id), plan });
     }
 }
@@ -405,9 +518,12 @@ fn chunk_of(batches: &[StoredBatch]) -> Option<Chunk> {
     let records = Batch::parse(last.batch.clone()).ok()?.records_count();
     let mut greatest_ms =
         batches.iter().map(|stored| greatest_timestamp_ms(&stored.batch, stored.timestamp_ms));
+    let end = last.base_offset + u64::from(records);
+    let messages: u64 = batches.iter().map(|stored| u64::from(messages_count(&stored.batch))).sum();
     Some(Chunk {
         first: first.base_offset,
-        end: last.base_offset + u64::from(records),
+        end,
+        holes: (end - first.base_offset).saturating_sub(messages),
         timestamp_ms: last.timestamp_ms,
         greatest_ms: greatest_ms.try_fold(i64::MIN, |all, one| Some(all.max(one?))),
         bytes: batches.iter().map(|stored| stored.batch.len() as u64).sum(),

@@ -46,6 +46,9 @@ pub struct Status {
     pub live_bytes: u64,
     /// Size of the deleted records in sorted files.
     pub dead_bytes: u64,
+    pub compactions: super::CompactionCounts,
+    /// How long the oldest decision to compact has been waiting for this peer, in milliseconds.
+    pub compaction_behind_ms: u64,
     /// Shards whose configuration does not match their placement yet, with the nodes whose replicas are not added yet.
     /// Only for shards with a local replica.
     pub arriving: BTreeMap<ShardId, Vec<NodeId>>,
@@ -109,6 +112,8 @@ impl Peer {
             sorted_files: self.slots.values().map(|replica| replica.files.len()).sum(),
             live_bytes: self.slots.values().map(|replica| replica.live_bytes).sum(),
             dead_bytes: self.slots.values().map(|replica| replica.dead_bytes).sum(),
+            compactions: self.compactions.counts,
+            compaction_behind_ms: self.compactions.behind_ms(self.now.mono_ms),
             arriving: self.arriving(),
             removed: self.is_removed(),
             leads: self.shards.ids().filter(|shard| self.leads(*shard)).count(),

@@ -39,9 +39,11 @@ impl Peer {
         self.tick_groups();
         if self.ticks.is_multiple_of(self.config.retention_ticks) {
             self.apply_retention();
+            self.find_due_compactions();
         }
         self.schedule_merges();
         self.start_next_flush();
+        self.advance_compaction();
         self.retry_staging();
     }
 

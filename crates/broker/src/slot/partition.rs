@@ -9,6 +9,7 @@ use hcube_core::record::{Batch, greatest_timestamp_ms};
 use hcube_log::SortedFileId;
 use serde::{Deserialize, Serialize};
 
+use super::marks::{CompactionMarks, CompactionState};
 use super::producers::{Admission, BatchMetadata, ProducerState, Producers};
 use super::progress::{ChangeContext, GroupProgress};
 use crate::command::{GroupChange, GroupRules};
@@ -41,10 +42,12 @@ pub struct Chunk {
     /// No record has a later timestamp for Kafka consumers. `None` for records of older versions, until they are searched.
     pub greatest_ms: Option<i64>,
     pub bytes: u64,
+    /// Offsets whose records a compaction has removed.
+    pub holes: u64,
     pub location: ChunkLocation,
 }
 
-/// The state of a partition. Replicated, except for the locations in `chunks`.
+/// The state of a partition. Replicated, except for `chunks` and the marks of compactions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PartitionState {
     /// The topics version of the leader that opened the partition.
@@ -56,6 +59,9 @@ pub struct PartitionState {
     groups: BTreeMap<ConsumerGroupId, GroupProgress>,
     #[serde(with = "super::snapshot::chunks")]
     chunks: VecDeque<Chunk>,
+    /// Encoded by [`super::snapshot`], if there is any.
+    #[serde(skip)]
+    compaction: CompactionState,
 }
 
 impl PartitionState {
@@ -92,6 +98,47 @@ impl PartitionState {
     #[must_use]
     pub fn timestamp_ms(&self) -> u64 {
         self.timestamp_ms
+    }
+
+    #[must_use]
+    pub fn compaction(&self) -> CompactionState {
+        self.compaction
+    }
+
+    pub(super) fn compaction_mut(&mut self) -> &mut CompactionState {
+        &mut self.compaction
+    }
+
+    /// Whether the partition has ever been compacted, here or on a replica that sent its records.
+    #[must_use]
+    pub fn may_have_holes(&self) -> bool {
+        self.compaction != CompactionState::default()
+    }
+
+    /// The number of records in a range of offsets. Within a chunk with holes, it is estimated.
+    #[must_use]
+    pub fn messages(&self, range: &Range<u64>) -> u64 {
+        let range = range.start.max(self.log_start)..range.end.min(self.next_offset);
+        let chunks = self
+            .chunks_from(range.start)
+            .take_while(|chunk| self.may_have_holes() && chunk.first < range.end);
+        let holes = chunks.map(|chunk| {
+            let part = range.end.min(chunk.end).saturating_sub(range.start.max(chunk.first));
+            u64::try_from(u128::from(chunk.holes) * u128::from(part) / u128::from(chunk.end - chunk.first))
+                .unwrap_or(part)
+        });
+        range.end.saturating_sub(range.start).saturating_sub(holes.sum())
+    }
+
+    /// About how many offsets from `first` on have this many records.
+    #[must_use]
+    pub fn offsets_for(&self, first: u64, records: u64) -> u64 {
+        let Some(chunk) = self.chunks_from(first).next().filter(|chunk| chunk.holes > 0) else {
+            return records;
+        };
+        let span = chunk.end - chunk.first;
+        let offsets = u128::from(records) * u128::from(span) / u128::from((span - chunk.holes).max(1));
+        u64::try_from(offsets).unwrap_or(u64::MAX).min(chunk.end.saturating_sub(first)).max(records)
     }
 
     /// The progress of a consumer group, if it has received a record.
@@ -250,6 +297,7 @@ impl PartitionState {
             timestamp_ms,
             greatest_ms: greatest_timestamp_ms(batch.bytes(), timestamp_ms),
             bytes: batch.bytes().len() as u64,
+            holes: 0,
             location: ChunkLocation::Log(index),
         });
     }
@@ -292,10 +340,37 @@ impl PartitionState {
             return;
         }
         let location = ChunkLocation::File(file.expect("a flush with records writes a file"));
+        self.chunks.iter_mut().filter(|chunk| moves(chunk)).for_each(|chunk| chunk.location = location);
+        self.join_chunks();
+    }
+
+    /// See [`super::SlotStateMachine::compacted`].
+    pub(super) fn compacted(&mut self, replaced: &[(Chunk, Chunk)], marks: CompactionMarks) -> bool {
+        let mut found = Vec::new();
+        // Retention may have deleted the first ones.
+        for (old, new) in replaced.iter().filter(|(old, _)| old.end > self.log_start) {
+            let at = self.chunks.partition_point(|chunk| chunk.end < old.end);
+            match self.chunks.get(at) {
+                Some(chunk)
+                    if (chunk.first, chunk.end, chunk.location) == (old.first, old.end, old.location) =>
+                {
+                    found.push((at, Chunk { timestamp_ms: chunk.timestamp_ms, ..*new }));
+                }
+                _ => return false,
+            }
+        }
+        for (at, new) in found {
+            self.chunks[at] = new;
+        }
+        self.compaction.marks = marks;
+        self.join_chunks();
+        true
+    }
+
+    fn join_chunks(&mut self) {
         let bytes_max = CHUNK_BYTES.max(self.bytes() / CHUNK_SHARE);
         let mut chunks: VecDeque<Chunk> = VecDeque::new();
         for chunk in std::mem::take(&mut self.chunks) {
-            let chunk = if moves(&chunk) { Chunk { location, ..chunk } } else { chunk };
             match chunks.back_mut() {
                 Some(last) if last.joins(&chunk) && last.bytes + chunk.bytes <= bytes_max => {
                     *last = last.followed_by(chunk);
@@ -338,7 +413,13 @@ impl Chunk {
         } else {
             self.greatest_ms.zip(next.greatest_ms).map(|(one, other)| one.max(other))
         };
-        Self { first: self.first, bytes: self.bytes + next.bytes, greatest_ms, ..next }
+        Self {
+            first: self.first,
+            bytes: self.bytes + next.bytes,
+            holes: self.holes + next.holes,
+            greatest_ms,
+            ..next
+        }
     }
 
     /// Whether the next chunk directly follows this one in the same file.

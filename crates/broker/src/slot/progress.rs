@@ -192,6 +192,23 @@ impl GroupProgress {
                 self.remove_dead(&(self.frontier..u64::MAX));
                 self.fence = context.index;
             }
+            GroupChange::Skip { first, end } => {
+                let end = end.saturating_add(failpoints::is_enabled(Failpoint::SkipPassesRecord).into());
+                let range = *first..end.min(context.next_offset);
+                self.leased.remove(&range, |_| true);
+                self.returned.remove(&range, |_| true);
+                if self.dead.overlapping(&range).next().is_some() {
+                    self.remove_dead(&range);
+                }
+                if range.contains(&self.frontier) {
+                    self.frontier = range.end;
+                }
+            }
+            GroupChange::Shorten { lease, first, end } => {
+                for (run, value) in self.leased.remove(&(*first..*end), |run| run.lease == *lease) {
+                    self.returned.insert(run, Returned { lease: 0, failures: value.failures });
+                }
+            }
             // The partition creates and removes the progress.
             GroupChange::Start { .. } | GroupChange::Forget => {}
         }
@@ -423,7 +440,11 @@ impl GroupProgress {
 #[must_use]
 pub fn added_bytes(is_new: bool, rules: GroupRules, changes: &[GroupChange]) -> usize {
     let added = |change: &GroupChange| match change {
-        GroupChange::Take { .. } if rules.ordered => SPLITS * RUN_BYTES,
+        GroupChange::Take { .. } | GroupChange::Skip { .. } | GroupChange::Shorten { .. }
+            if rules.ordered =>
+        {
+            SPLITS * RUN_BYTES
+        }
         GroupChange::Take { first, end, .. } => {
             usize::try_from(end.saturating_sub(*first)).unwrap_or(usize::MAX).saturating_mul(RUN_BYTES)
         }

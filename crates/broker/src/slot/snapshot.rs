@@ -3,26 +3,50 @@
 //!
 //! The greatest timestamps of all chunks may follow. They need no feature level: older peers ignore what follows the state, and
 //! newer ones can find them again.
+//!
+//! Format 6 wraps one of the others, behind a list of [`Section`]s. Later additions become new kinds of sections.
 
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
+use serde::{Deserialize, Serialize};
 
-use super::{PartitionState, SlotStateMachine, TimeCorrection};
+use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection};
+use crate::command::PartitionId;
 
 const FORMAT: u8 = 4;
 /// Written only if there is a correction, and thus only from [`hcube_core::feature::TIME_CORRECTIONS`] on.
 const CORRECTED_FORMAT: u8 = 5;
+/// Written only if there is a section, and thus only from [`hcube_core::feature::COMPACTION`] on.
+const SECTIONS_FORMAT: u8 = 6;
+
+/// A part of the state that most slots do not have. New variants go to the end.
+#[derive(Serialize, Deserialize)]
+enum Section {
+    /// With the holes of each chunk.
+    Compaction(PartitionId, CompactionState, Vec<u64>),
+}
 
 impl SlotStateMachine {
     /// # Panics
     /// If records are still in the log: a snapshot replaces the log up to its index.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let encoded = match self.correction {
-            Some(correction) => postcard::to_extend(&(correction, self), vec![CORRECTED_FORMAT]),
-            None => postcard::to_extend(self, vec![FORMAT]),
+        let compacted = self.partitions().filter(|(_, state)| state.may_have_holes());
+        let sections: Vec<Section> = compacted
+            .map(|(id, state)| {
+                Section::Compaction(id, state.compaction(), state.chunks().map(|chunk| chunk.holes).collect())
+            })
+            .collect();
+        let start = if sections.is_empty() {
+            Ok(Vec::new())
+        } else {
+            postcard::to_extend(&sections, vec![SECTIONS_FORMAT])
         };
+        let encoded = start.and_then(|start| match self.correction {
+            Some(correction) => postcard::to_extend(&(CORRECTED_FORMAT, correction, self), start),
+            None => postcard::to_extend(&(FORMAT, self), start),
+        });
         let chunks = self.partitions.values().flat_map(PartitionState::chunks);
         let greatest_ms: Vec<Option<i64>> = chunks.map(|chunk| chunk.greatest_ms).collect();
         let encoded = encoded.and_then(|out| postcard::to_extend(&greatest_ms, out));
@@ -33,6 +57,10 @@ impl SlotStateMachine {
     /// If the bytes are invalid or have an unknown format version.
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let invalid = |_| DecodeError::Invalid("slot state");
+        let (sections, bytes): (Vec<Section>, _) = match bytes.split_first() {
+            Some((&SECTIONS_FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(invalid)?,
+            _ => (Vec::new(), &bytes[..]),
+        };
         let (mut slot, rest): (Self, _) = match bytes.split_first() {
             Some((&FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(invalid)?,
             Some((&CORRECTED_FORMAT, rest)) => {
@@ -49,6 +77,12 @@ impl SlotStateMachine {
             let all: Vec<Option<i64>> = postcard::from_bytes(rest).map_err(invalid)?;
             let chunks = slot.partitions.values_mut().flat_map(PartitionState::chunks_mut);
             chunks.zip(all).for_each(|(chunk, greatest_ms)| chunk.greatest_ms = greatest_ms);
+        }
+        for Section::Compaction(id, compaction, holes) in sections {
+            let state =
+                slot.partitions.get_mut(&id).ok_or(DecodeError::Invalid("partition of a compaction"))?;
+            *state.compaction_mut() = compaction;
+            state.chunks_mut().zip(holes).for_each(|(chunk, holes)| chunk.holes = holes);
         }
         slot.count_state_bytes();
         if failpoints::is_enabled(Failpoint::NoDeduplicationInSnapshots) {
@@ -109,6 +143,7 @@ pub(super) mod chunks {
                 end: row.end,
                 timestamp_ms: row.timestamp_ms,
                 greatest_ms: None,
+                holes: 0,
                 bytes: row.bytes,
                 location: ChunkLocation::File(SortedFileId {
                     shard: row.shard,
@@ -181,6 +216,19 @@ mod tests {
     fn a_flushed_state_round_trips() {
         let mut slot = used_slot();
         slot.flushed(9, &BTreeSet::new(), Some(FILE));
+        assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
+        let compact = SlotCommand::Compact {
+            partition: (TopicId(1), 0),
+            below: 2,
+            horizon: 0,
+            next_horizon: 1,
+            since_ms: 7,
+        };
+        assert_eq!(SlotCommand::decode(compact.encode()).as_ref(), Ok(&compact));
+        slot.apply(10, &compact);
+        let old = *slot.partition((TopicId(1), 0)).unwrap().chunks().next().unwrap();
+        let marks = super::super::CompactionMarks { compacted: 2, ..Default::default() };
+        assert!(slot.compacted((TopicId(1), 0), &[(old, super::super::Chunk { holes: 1, ..old })], marks));
         assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
         let stale = SlotCommand::Open { partition: (TopicId(2), 1), version: 6 };
         assert_eq!(slot.apply(10, &stale), Applied::NotOpen, "a closed topic was opened again");

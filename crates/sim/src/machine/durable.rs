@@ -62,6 +62,7 @@ fn in_file(
         timestamp_ms: 0,
         max_bytes: 1,
         max_records: 1,
+        keeps_holes: false,
         sources: vec![BatchSource::File { file, end: chunk.end, newest_ms: chunk.timestamp_ms }],
     };
     let batches = Storage::new(disk.clone(), log.reader()).read(&plan).ok()?;

@@ -66,6 +66,7 @@ impl Simulation {
             Action::Read { token, plan } => self.schedule_job(at, Job::Read(token, plan)),
             Action::Fetch(fetch) => self.schedule_job(at, Job::Fetch(fetch)),
             Action::Flush(flush) => self.schedule_job(at, Job::Flush(flush)),
+            Action::Compact(step) => self.schedule_job(at, Job::Compact(step)),
             Action::Receive { file, partition, batches, is_last } => {
                 self.schedule_job(at, Job::Receive(file, partition, batches, is_last));
             }

@@ -19,6 +19,7 @@ pub(crate) enum Job {
     Read(ReadToken, ReadPlan),
     Fetch(hcube_consensus::Fetch),
     Flush(Flush),
+    Compact(hcube_broker::compaction::CompactionStep),
     Receive(SortedFileId, PartitionId, Vec<StoredBatch>, bool),
 }
 
@@ -192,6 +193,10 @@ fn execute(
             let result = storage.flush(flush, |_| ());
             counters.left_in_segments += u64::from(sorted::pinned_segments(disk, file).is_some());
             Event::Flushed { shard, result }
+        }
+        Job::Compact(step) => {
+            counters.compaction_steps += 1;
+            Event::Compacted(storage.compact(&step, |_| true))
         }
         Job::Receive(file, partition, batches, is_last) => {
             counters.received_batches += batches.len() as u64;

@@ -154,6 +154,7 @@ impl SinglePeer {
                 let result = self.storage.flush(flush, |_| ());
                 Some(Event::Flushed { shard, result })
             }
+            Action::Compact(step) => Some(Event::Compacted(self.storage.compact(&step, |_| true))),
             Action::RemoveFiles(files) => {
                 self.storage.remove(&files).expect("write to disk");
                 None

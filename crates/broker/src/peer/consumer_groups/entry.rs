@@ -61,10 +61,11 @@ impl Draft<'_> {
         // Records that this entry returns are handed out later, after their delay.
         let is_due = |first| self.applied.is_returned(first) && timers.is_due(first, now_ms);
         let (rules, next_offset) = (self.context.rules, self.partition.next_offset());
-        let records_max = take.max_records.max(1).into();
-        let Some(run) = self.progress().next_run(rules, next_offset, records_max, is_due) else {
+        let Some(mut run) = self.progress().next_run(rules, next_offset, u64::MAX, is_due) else {
             return Ok(None);
         };
+        let offsets_max = self.partition.offsets_for(run.start, take.max_records.max(1).into());
+        run.end = run.end.min(run.start.saturating_add(offsets_max));
         let end = self.partition.end_within(&run, take.max_bytes.into());
         let end = end.min(run.start.saturating_add(records_within(rules, self.bytes_left)));
         if end == run.start {

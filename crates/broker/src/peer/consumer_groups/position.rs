@@ -96,17 +96,18 @@ fn position(partition: &PartitionState, group: ConsumerGroupId) -> GroupPosition
     let high_watermark = partition.next_offset();
     let Some(progress) = partition.group(group) else {
         let position = partition.log_start();
-        let lag = high_watermark - position;
+        let lag = partition.messages(&(position..high_watermark));
         let oldest_ms = partition.timestamp_at(position);
         return GroupPosition { position, high_watermark, lag, oldest_ms, ..GroupPosition::default() };
     };
     let position = progress.oldest_unfinished();
-    let (in_flight, returned) = (progress.leased().records(), progress.returned().records());
+    let in_flight = progress.leased().records();
+    let returned: u64 = progress.returned().iter().map(|(run, _)| partition.messages(&run)).sum();
     let failed = progress.returned().iter().filter(|(_, run)| run.failures > 0);
     GroupPosition {
         position,
         high_watermark,
-        lag: high_watermark - progress.frontier() + in_flight + returned,
+        lag: partition.messages(&(progress.frontier()..high_watermark)) + in_flight + returned,
         oldest_ms: partition.timestamp_at(position),
         in_flight,
         retrying: failed.map(|(run, _)| run.end - run.start).sum(),

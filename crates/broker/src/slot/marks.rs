@@ -1,0 +1,70 @@
+//! The state of a partition's compaction by key: what the leader has decided, and how far this replica has carried it out.
+//!
+//! The records that remain are a function of the log and of the decision, so all replicas converge:
+//! - Below `below`, a record is removed if a later one below `below` has its key.
+//! - Below `horizon`, tombstones are removed too. It is less than `below`, so the last record of a partition always stays.
+
+use serde::{Deserialize, Serialize};
+
+/// What the leader has decided. Replicated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CompactionDecision {
+    pub below: u64,
+    pub horizon: u64,
+    /// Becomes the horizon when the tombstones below it have been there for long enough. Without effect unless it is higher.
+    pub next_horizon: u64,
+    /// Since when the leader has had no value that one of these tombstones deletes, in milliseconds since 1970.
+    pub since_ms: u64,
+}
+
+/// How far the records of one replica are compacted. They change together with its chunks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CompactionMarks {
+    /// The replica has no record that is replaced by one below this offset.
+    pub compacted: u64,
+    /// Below this offset, it may lack tombstones. At most `compacted`.
+    pub dropped: u64,
+    /// Below this offset, it has no tombstone. At most `dropped`.
+    pub purged: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CompactionState {
+    pub decision: CompactionDecision,
+    pub marks: CompactionMarks,
+}
+
+impl CompactionDecision {
+    /// Applies a later decision. Nothing that was decided is taken back.
+    pub(super) fn advance(&mut self, later: Self, next_offset: u64) {
+        let below = self.below.max(later.below.min(next_offset));
+        *self =
+            Self { below, horizon: self.horizon.max(later.horizon).min(below.saturating_sub(1)), ..later };
+    }
+}
+
+impl CompactionMarks {
+    /// The marks of a replica whose records consist of two parts with these marks.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        Self {
+            compacted: self.compacted.min(other.compacted),
+            dropped: self.dropped.max(other.dropped),
+            purged: self.purged.min(other.purged),
+        }
+    }
+
+    /// The marks of only the records from `first` on. Those are replaced by no earlier one.
+    #[must_use]
+    pub fn of_part(self, first: u64) -> Self {
+        let dropped = if self.dropped > first { self.dropped } else { 0 };
+        Self { compacted: self.compacted.max(first), dropped, purged: self.purged.max(first) }
+    }
+
+    /// The marks of only the records below `end`. The later ones will come from the log, which is never compacted.
+    #[must_use]
+    pub fn below(self, end: u64) -> Self {
+        let dropped = self.dropped.min(end);
+        Self { compacted: self.compacted.min(end), dropped, purged: self.purged.min(dropped) }
+    }
+}
