@@ -36,6 +36,8 @@ pub const LEASE: &str = "hcube-lease";
 pub const ATTEMPT: &str = "hcube-attempt";
 /// Leases of a consumer whose outcome does not count, separated by commas.
 pub const LOST: &str = "hcube-lost";
+/// In a request for frames or events: the client accepts offsets without a message. In the response: there may be such.
+pub const HOLES: &str = "hcube-holes";
 /// Prefix of message headers: `hcube-header-NAME` sets the header NAME. The value is percent-encoded.
 pub const HEADER_PREFIX: &str = "hcube-header-";
 /// Prefix of CloudEvents attributes (CloudEvents HTTP binding 1.0, binary mode). They are stored unchanged,

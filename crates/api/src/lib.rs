@@ -13,6 +13,7 @@ pub mod groups;
 pub mod headers;
 pub mod json;
 pub mod kafka_groups;
+pub mod keys;
 pub mod label;
 pub mod media;
 pub mod messages;

@@ -37,6 +37,10 @@ pub const GROUP_DEAD_RETRY: &str = "/v1/topics/{topic}/groups/{group}/dead/retry
 pub const GROUP_DEAD_DISCARD: &str = "/v1/topics/{topic}/groups/{group}/dead/discard";
 /// Moves a consumer group to another position.
 pub const GROUP_RESET: &str = "/v1/topics/{topic}/groups/{group}/reset";
+/// The current values of a topic, and a watch of them.
+pub const KEYS: &str = "/v1/topics/{topic}/keys";
+/// The current value of a key.
+pub const KEY: &str = "/v1/topics/{topic}/keys/{key}";
 /// The consumer groups of Kafka clients.
 pub const KAFKA_GROUPS: &str = "/v1/kafka-groups";
 /// The progress of a consumer group of Kafka clients in a topic.
@@ -150,6 +154,12 @@ pub fn kafka_commits(topic: Option<&Name>) -> String {
 #[must_use]
 pub fn kafka_commit(topic: &Name) -> String {
     format!("{TOPICS}/{topic}/kafka-commits")
+}
+
+/// Path of the current values of a topic.
+#[must_use]
+pub fn keys(topic: &Name) -> String {
+    format!("{TOPICS}/{topic}/keys")
 }
 
 /// Path of a registered publisher.

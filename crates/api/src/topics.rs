@@ -1,5 +1,6 @@
 //! Bodies of the requests about topics.
 
+mod compaction;
 mod settings;
 
 use std::fmt;
@@ -16,6 +17,8 @@ use crate::label::Label;
 use crate::messages::Start;
 use crate::query::{pairs, unknown_parameter};
 
+pub use compaction::{CompactionMode, PartitionCompaction, TopicCompaction, TopicOverview};
+pub use hcube_core::key::Partitioner;
 pub use settings::{MessageBytes, MessageBytesError, NewTopic, TopicDetails, TopicPatch};
 
 /// Number of partitions of a topic: 1 to 1,024.
@@ -212,7 +215,8 @@ pub struct Partition {
 }
 
 impl TopicDescription {
-    /// Returns the number of stored messages. `None` if the offsets of a partition are unknown.
+    /// Returns the number of stored offsets. `None` if those of a partition are unknown. Each has a message, unless the topic is
+    /// compacted: see [`TopicDetails::messages`].
     #[must_use]
     pub fn messages(&self) -> Option<u64> {
         self.partitions.iter().map(Partition::messages).sum()
@@ -285,7 +289,7 @@ impl TopicQuery {
     }
 }
 
-/// Response to `GET /v1/topics`.
+/// The main part of a [`TopicOverview`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TopicList {
     /// The topics, sorted by name.

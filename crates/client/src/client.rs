@@ -21,6 +21,7 @@ mod cluster;
 mod forward;
 mod groups;
 mod kafka_groups;
+mod keys;
 mod peer;
 mod publish;
 mod publishers;

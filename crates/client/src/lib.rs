@@ -52,6 +52,7 @@ mod producer;
 mod request;
 mod stream;
 mod token;
+mod watch;
 mod watched_file;
 
 pub use address::parse_endpoint;
@@ -70,4 +71,5 @@ pub use hcube_core::topic::Name;
 pub use producer::{BatchFailure, Delivery, FlushError, Producer, ProducerBuilder, SendError};
 pub use reqwest::Url;
 pub use token::RenewableToken;
+pub use watch::{Watch, WatchEvent};
 pub use watched_file::RenewableCa;

@@ -7,7 +7,6 @@ use hcube_api::messages::PublishAck;
 use hcube_api::{Code, Problem};
 use hcube_core::limits;
 use hcube_core::record::Record;
-use hcube_core::topic::partition_of;
 use tokio::sync::{Semaphore, oneshot};
 
 mod accumulator;
@@ -149,7 +148,7 @@ impl Producer {
         }
         let partition = match (partition, &record.key) {
             (Some(partition), _) => partition,
-            (None, Some(key)) => partition_of(key, self.partitions()),
+            (None, Some(key)) => shared.config.partitioner.partition(key, self.partitions()),
             (None, None) => shared.partitioner.select(bytes, |partition| {
                 partitions.handles.get(&partition).is_some_and(|handle| handle.failure().is_some())
             }),

@@ -78,6 +78,11 @@ impl ApiRequest {
         self.header(ACCEPT, media_type)
     }
 
+    /// Accepts offsets without a message, as compacted topics have them.
+    pub(crate) fn accept_holes(self) -> Self {
+        self.header(HeaderName::from_static(headers::HOLES), "accept")
+    }
+
     pub(crate) fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self

@@ -15,6 +15,9 @@
 //! A pull may start inside a batch. The response then contains the whole batch without its deleted records, and the
 //! client skips the records before its offset.
 //!
+//! In a compacted topic, offsets may be missing in and between batches. Only clients that send the header `Hcube-Holes` receive
+//! those.
+//!
 //! A subscription also sends control frames:
 //!
 //! ```text
@@ -137,6 +140,14 @@ impl BatchFrame {
     /// [`BatchError::Record`] if a record cannot be decoded.
     pub fn messages_within(&self, offsets: &Range<u64>) -> Result<Vec<Message>, BatchError> {
         let Self { partition, timestamp_ms, .. } = *self;
+        if self.batch.is_sparse() {
+            let all =
+                self.offsets().zip(self.batch.each_record()).take_while(|(offset, _)| *offset < offsets.end);
+            let within = all.filter(|(offset, record)| *offset >= offsets.start || record.is_err());
+            return within
+                .map(|(offset, record)| Ok(Message { partition, offset, timestamp_ms, record: record? }))
+                .collect();
+        }
         let first = offsets.start.max(self.base_offset);
         let skipped = u32::try_from(first - self.base_offset).unwrap_or(u32::MAX);
         // The record count is not trustworthy, so the number of bytes limits the allocation.
@@ -165,7 +176,13 @@ impl BatchFrame {
         Ok(Self { base_offset: first, batch, ..*self })
     }
 
-    /// The offset after the last record.
+    /// The offsets that have a message. After a compaction, that is only some of those before [`Self::end`].
+    pub fn offsets(&self) -> impl Iterator<Item = u64> + use<> {
+        let base_offset = self.base_offset;
+        self.batch.deltas().map(move |delta| base_offset + u64::from(delta))
+    }
+
+    /// The offset after the batch.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.base_offset + u64::from(self.batch.records_count())

@@ -5,6 +5,7 @@
 //! ```text
 //! event: message      data: a message as JSON        id: the cursor after it
 //! event: problem      data: a problem as JSON; the subscription ends
+//! event: caught-up    data: {}; a watch has sent all that was stored when it began
 //! : comment           keep-alive, so that both ends detect a dead connection
 //! ```
 //!
@@ -22,6 +23,8 @@ use crate::json;
 pub const MESSAGE: &str = "message";
 /// Event name of the problem that ends a subscription.
 pub const PROBLEM: &str = "problem";
+/// Event name that a watch sends once.
+pub const CAUGHT_UP: &str = "caught-up";
 /// Comment that a subscription sends while it has no messages. Without an empty line after it, because some clients, such as
 /// httpx-sse, deliver an event without data there.
 pub const KEEP_ALIVE: &[u8] = b":\n";
@@ -44,6 +47,12 @@ pub fn write_message(out: &mut Vec<u8>, message: &Message, next: Option<&Cursor>
         out.extend_from_slice(format!("id: {cursor}\n").as_bytes());
     }
     write_event(out, MESSAGE, &json::to_vec(message));
+}
+
+/// Appends the event of a watch that has caught up.
+pub fn write_caught_up(out: &mut Vec<u8>, next: &Cursor) {
+    out.extend_from_slice(format!("id: {next}\n").as_bytes());
+    write_event(out, CAUGHT_UP, b"{}");
 }
 
 /// Appends the event that ends a subscription.

@@ -75,6 +75,12 @@ pub enum Operation {
     ListKafkaCommits,
     /// `POST /v1/topics/{topic}/kafka-commits`
     StoreKafkaCommits,
+    /// `GET /v1/topics/{topic}/keys`
+    ListKeys,
+    /// `GET /v1/topics/{topic}/keys/{key}`
+    GetKey,
+    /// `DELETE /v1/topics/{topic}/keys/{key}`
+    DeleteKey,
     /// `GET /v1/cluster`
     DescribeCluster,
     /// `GET /v1/cluster/route/{topic}`

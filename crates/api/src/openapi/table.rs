@@ -3,6 +3,7 @@
 mod administration;
 mod groups;
 mod kafka_groups;
+mod keys;
 mod messages;
 
 use http::Method;
@@ -18,7 +19,7 @@ use crate::json::NameSchema;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
 use crate::peer::{PeerConnections, PeerSettings};
 use crate::publishers::{Publisher, RegisterPublisher};
-use crate::topics::{NewTopic, PurgeTopic, TopicDetails, TopicList, TopicPatch};
+use crate::topics::{NewTopic, PurgeTopic, TopicDetails, TopicOverview, TopicPatch};
 use crate::usage::{DiskList, TopicSize};
 use crate::{media, paths};
 
@@ -29,6 +30,7 @@ pub fn endpoints() -> Vec<Endpoint> {
         ("topics", topics()),
         ("messages", messages::rows()),
         ("publishers", publishers()),
+        ("keys", keys::rows()),
         ("groups", groups::rows()),
         ("kafka groups", kafka_groups::rows()),
         ("cluster", cluster()),
@@ -131,7 +133,7 @@ fn topics() -> Vec<Endpoint> {
                     "Return only topics with later names, such as the `next` of the previous page.",
                 ),
             ],
-            responses: vec![json_response(200, "The topics, sorted by name.", of::<TopicList>())],
+            responses: vec![json_response(200, "The topics, sorted by name.", of::<TopicOverview>())],
             problems: vec![Code::InvalidArgument, Code::NotReady],
             ..row(Operation::ListTopics, Method::GET, paths::TOPICS, "List the topics")
         },

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use hcube_core::key::Partitioner;
 use hcube_core::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::compaction::TopicCompaction;
 use super::{CreateTopic, Partitions, PatchRetention, PatchTopic, RetentionPolicy, TopicDescription};
 use crate::json::object;
 
@@ -64,11 +66,21 @@ pub struct NewTopic {
     /// Settings under the names that they have in Kafka, such as `cleanup.policy`. They take precedence over the other fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    /// Assigns keys to partitions. Defaults to xxh3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioner: Option<Partitioner>,
 }
 
 impl From<CreateTopic> for NewTopic {
     fn from(CreateTopic { partitions, retention, owner }: CreateTopic) -> Self {
-        Self { partitions, retention, owner, max_message_bytes: None, settings: BTreeMap::new() }
+        Self {
+            partitions,
+            retention,
+            owner,
+            max_message_bytes: None,
+            settings: BTreeMap::new(),
+            partitioner: None,
+        }
     }
 }
 
@@ -93,11 +105,14 @@ pub struct TopicPatch {
     /// Settings under the names that they have in Kafka. Null restores the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Option<String>>,
+    /// A new partitioner. Messages stay where they are, but many keys are assigned to another partition from then on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioner: Option<Partitioner>,
 }
 
 impl From<PatchTopic> for TopicPatch {
     fn from(PatchTopic { retention, partitions }: PatchTopic) -> Self {
-        Self { retention, partitions, max_message_bytes: None, settings: BTreeMap::new() }
+        Self { retention, partitions, max_message_bytes: None, settings: BTreeMap::new(), partitioner: None }
     }
 }
 
@@ -120,9 +135,23 @@ pub struct TopicDetails {
     /// All other settings that were given to the topic, under the names that they have in Kafka.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    /// Assigns keys to partitions. Absent for xxh3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioner: Option<Partitioner>,
+    /// Absent if the topic has never asked for compaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<TopicCompaction>,
 }
 
 impl TopicDetails {
+    /// The number of stored messages. `None` if a partition has no leader.
+    #[must_use]
+    pub fn messages(&self) -> Option<u64> {
+        self.compaction
+            .as_ref()
+            .map_or(self.topic.messages(), |compaction| compaction.messages(self.topic.messages()))
+    }
+
     /// The size limit of a message in bytes, also if it is the default.
     #[must_use]
     pub fn message_bytes_limit(&self) -> usize {
@@ -132,6 +161,12 @@ impl TopicDetails {
 
 impl From<TopicDescription> for TopicDetails {
     fn from(topic: TopicDescription) -> Self {
-        Self { topic, max_message_bytes: None, settings: BTreeMap::new() }
+        Self {
+            topic,
+            max_message_bytes: None,
+            settings: BTreeMap::new(),
+            partitioner: None,
+            compaction: None,
+        }
     }
 }

@@ -95,7 +95,8 @@ impl Client {
         // The leader of the partition does not forward acknowledgements. A pull that only waits goes to any peer: a leader
         // whose machine has failed would hold it until the timeout.
         let (path, directory) = (paths::group(topic, group, ""), &self.inner.directory);
-        let request = request(Method::POST, topic, group, "/pull").json(pull).accept(media::BATCH);
+        let request =
+            request(Method::POST, topic, group, "/pull").json(pull).accept(media::BATCH).accept_holes();
         let request = request.wait(Duration::from_millis(pull.wait.into()));
         let leader = directory.group_leader(&path).filter(|_| !pull.done.is_empty());
         let response = self.execute(&request.prefer(leader)).await?;

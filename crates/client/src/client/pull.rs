@@ -1,6 +1,6 @@
 //! Single pull requests. [`crate::Consumer`] is the interface for continuous reading.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use hcube_api::cursor::Cursor;
@@ -38,7 +38,7 @@ impl Client {
         decode(&response, query, query.limit as usize)
     }
 
-    /// Pulls complete batches in the format in which they are stored, and returns them with the cursor for the next pull. The first
+    /// Pulls complete batches in the format in which they are stored, and returns them with the cursor for the next pull and the high watermarks. The first
     /// batch of a partition may begin before the position. Compressed ones need the feature `compression` of `hcube-core`.
     ///
     /// # Errors
@@ -48,13 +48,15 @@ impl Client {
         topic: &Name,
         query: &PullQuery,
         has_times: bool,
-    ) -> Result<(Vec<BatchFrame>, Cursor), Error> {
+    ) -> Result<(Vec<BatchFrame>, Cursor, HighWatermarks), Error> {
         let mut request = request(topic, query).accept(media::BATCH);
         if has_times {
             let separator = if request.target.contains('?') { '&' } else { '?' };
             request.target = format!("{}{separator}{}=true", request.target, PullQuery::PRODUCER_TIME);
         }
-        frames(&self.execute(&request).await?)
+        let response = self.execute(&request).await?;
+        let (frames, next) = frames(&response)?;
+        Ok((frames, next, required(&response, headers::HIGH_WATERMARK)?))
     }
 
     /// Pulls messages without decoding them. The peer at `prefer` is tried first.
@@ -120,12 +122,35 @@ impl Client {
         end: &Cursor,
         count: u64,
     ) -> Result<Cursor, Error> {
-        let mut next = self.resolve_start(topic, partition, Start::Earliest).await?;
-        for (partition, end) in end.iter() {
-            let earliest = next.get(partition).unwrap_or(0);
-            next.set(partition, end.saturating_sub(count).max(earliest));
+        let earliest = self.resolve_start(topic, partition, Start::Earliest).await?;
+        let mut offsets = count;
+        loop {
+            let mut from = earliest.clone();
+            end.iter().for_each(|(partition, end)| {
+                from.set(partition, end.saturating_sub(offsets).max(earliest.get(partition).unwrap_or(0)))
+            });
+            let (start, found) = self.last_messages(topic, partition, (from.clone(), end), count).await?;
+            // In a compacted topic, more offsets are needed for as many messages.
+            let needs_more = |(partition, from)| {
+                from > earliest.get(partition).unwrap_or(0)
+                    && found.get(&partition).copied().unwrap_or(0) < count
+            };
+            if !from.iter().any(needs_more) {
+                return Ok(start);
+            }
+            offsets = offsets.saturating_mul(8);
         }
-        let mut last = VecDeque::new();
+    }
+
+    /// Returns the position before the last messages between two cursors, and how many messages each partition has there.
+    async fn last_messages(
+        &self,
+        topic: &Name,
+        partition: Option<u16>,
+        (mut next, end): (Cursor, &Cursor),
+        count: u64,
+    ) -> Result<(Cursor, BTreeMap<u16, u64>), Error> {
+        let (mut last, mut found) = (VecDeque::new(), BTreeMap::new());
         while end.iter().any(|(partition, end)| next.get(partition) < Some(end)) {
             let query = PullQuery {
                 partition,
@@ -141,6 +166,7 @@ impl Client {
             for Message { partition, offset, .. } in &pulled.messages {
                 if end.get(*partition).is_some_and(|end| *offset < end) {
                     last.push_back((*partition, *offset));
+                    *found.entry(*partition).or_default() += 1;
                 }
             }
             last.drain(..last.len().saturating_sub(usize::try_from(count).unwrap_or(usize::MAX)));
@@ -148,7 +174,7 @@ impl Client {
         }
         let mut start = end.clone();
         last.into_iter().rev().for_each(|(partition, offset)| start.set(partition, offset));
-        Ok(start)
+        Ok((start, found))
     }
 }
 
@@ -162,6 +188,11 @@ impl EncodedPull {
     /// Returns the vertex that served the request.
     pub(crate) fn served_by(&self) -> Option<Vertex> {
         self.response.served_by()
+    }
+
+    /// Whether the topic may have offsets without a message.
+    pub(crate) fn may_have_holes(&self) -> bool {
+        self.response.headers.contains_key(headers::HOLES)
     }
 
     /// Whether the response has no messages.
@@ -184,7 +215,7 @@ fn request(topic: &Name, query: &PullQuery) -> ApiRequest {
     let (path, text) = (paths::messages(topic), query.to_query());
     let target = if text.is_empty() { path } else { format!("{path}?{text}") };
     let wait = Duration::from_millis(query.wait_ms.into());
-    ApiRequest::get(target).wait(wait).pinned(query.replica.is_some())
+    ApiRequest::get(target).accept_holes().wait(wait).pinned(query.replica.is_some())
 }
 
 /// Decodes the messages between the start position and the limit. Frames contain complete batches, which may have more.
@@ -192,7 +223,7 @@ fn decode(response: &ApiResponse, query: &PullQuery, limit: usize) -> Result<Pul
     let (frames, mut next) = frames(response)?;
     let high_watermarks = required(response, headers::HIGH_WATERMARK)?;
     let mut messages =
-        Vec::with_capacity(frames.iter().map(|frame| frame.batch.records_count() as usize).sum());
+        Vec::with_capacity(frames.iter().map(|frame| frame.batch.messages_count() as usize).sum());
     for frame in &frames {
         let wanted = frame
             .messages(start_offset(frame, query))

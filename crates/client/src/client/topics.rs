@@ -1,8 +1,8 @@
 //! Requests that manage topics.
 
 use hcube_api::topics::{
-    CreateTopic, NewTopic, PatchTopic, PurgeTopic, TopicDescription, TopicDetails, TopicList, TopicPatch,
-    TopicQuery, TopicSummary,
+    CreateTopic, NewTopic, PatchTopic, PurgeTopic, TopicDescription, TopicDetails, TopicList, TopicOverview,
+    TopicPatch, TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, media, paths};
 use hcube_core::topic::Name;
@@ -121,15 +121,24 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn list_topics_with_offsets(&self) -> Result<Vec<TopicSummary>, Error> {
-        let (mut topics, mut query) = (Vec::new(), TopicQuery { offsets: true, after: None });
+        Ok(self.topic_overview(true).await?.list.topics)
+    }
+
+    /// Returns all topics, with their compaction. With `offsets`, the result can count their messages.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn topic_overview(&self, offsets: bool) -> Result<TopicOverview, Error> {
+        let (mut all, mut query) = (TopicOverview::default(), TopicQuery { offsets, after: None });
         loop {
             let target = format!("{}?{}", paths::TOPICS, query.to_query());
-            let page: TopicList = self.execute(&ApiRequest::get(target)).await?.json()?;
-            topics.extend(page.topics);
-            if page.next.is_none() {
-                return Ok(topics);
+            let page: TopicOverview = self.execute(&ApiRequest::get(target)).await?.json()?;
+            all.list.topics.extend(page.list.topics);
+            all.compaction.extend(page.compaction);
+            if page.list.next.is_none() {
+                return Ok(all);
             }
-            query.after = page.next;
+            query.after = page.list.next;
         }
     }
 }

@@ -102,6 +102,7 @@ impl Drop for Poll {
 
 fn decode(response: &EncodedPull, position: &mut ConsumerPosition) -> Result<Chunk, Error> {
     let pulled = response.decode()?;
+    position.allows_holes = response.may_have_holes();
     let messages = position.advance(pulled.messages).map_err(|gap| {
         let vertex = response.served_by();
         Error::InvalidResponse {

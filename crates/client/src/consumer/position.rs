@@ -7,6 +7,8 @@ use hcube_api::messages::Message;
 #[derive(Debug, Clone)]
 pub(super) struct ConsumerPosition {
     cursor: Cursor,
+    /// Whether the peer has declared that the topic is compacted. The peer then vouches for the gaps.
+    pub(super) allows_holes: bool,
 }
 
 /// Messages are missing before one that was received.
@@ -20,7 +22,7 @@ pub(super) struct Gap {
 
 impl ConsumerPosition {
     pub(super) fn new(cursor: Cursor) -> Self {
-        Self { cursor }
+        Self { cursor, allows_holes: false }
     }
 
     pub(super) fn cursor(&self) -> &Cursor {
@@ -34,6 +36,7 @@ impl ConsumerPosition {
             let Message { partition, offset, .. } = *message;
             // A partition without a position starts with its first message.
             let expected = self.cursor.get(partition).unwrap_or(offset);
+            let expected = if self.allows_holes { expected.max(offset) } else { expected };
             if offset > expected {
                 gap.get_or_insert(Gap { partition, expected, received: offset });
             }
@@ -86,6 +89,8 @@ mod tests {
         let mut position = position(&[(0, 5)]);
         let gap = Gap { partition: 0, expected: 5, received: 6 };
         assert_eq!(position.advance(vec![message(0, 6)]), Err(gap));
+        position.allows_holes = true;
+        assert_eq!(position.advance(vec![message(0, 4), message(0, 9)]), Ok(vec![message(0, 9)]));
     }
 
     #[test]

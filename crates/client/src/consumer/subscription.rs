@@ -132,13 +132,14 @@ impl SubscriptionReader {
             SubscriptionFormat::Frames => media::BATCH_STREAM,
             SubscriptionFormat::Events => media::EVENT_STREAM,
         };
-        ApiRequest::get(target).accept(format).headers(headers)
+        ApiRequest::get(target).accept(format).accept_holes().headers(headers)
     }
 
     /// Reads a subscription until its connection ends.
     async fn read(&mut self, mut response: Response, endpoint: &EndpointUrl) -> SubscriptionEnd {
         let idle_timeout = self.client.inner.config.idle_timeout;
         let started = Instant::now();
+        self.position.allows_holes = response.headers().contains_key(headers::HOLES);
         let mut decoder = SubscriptionDecoder::new(self.format);
         loop {
             let chunk = match timeout(idle_timeout, response.chunk()).await {

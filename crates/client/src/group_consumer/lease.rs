@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hcube_api::groups::{GroupAcks, LeaseId, RejectedLease};
+use hcube_api::messages::Message;
 
 use super::shared::GroupShared;
 
@@ -14,6 +15,8 @@ pub(super) enum Outcome {
     Retry,
     Reject(String),
     Release,
+    /// A compaction has removed the message.
+    Absent,
 }
 
 /// The messages that a consumer received together.
@@ -45,6 +48,13 @@ impl LeaseTracker {
 
     pub(super) fn id(&self) -> LeaseId {
         self.id
+    }
+
+    /// Reports the offsets between these messages.
+    pub(super) fn skip_holes(&self, messages: &[Message]) {
+        for pair in messages.windows(2).filter(|pair| pair[0].offset + 1 < pair[1].offset) {
+            self.report(pair[0].offset + 1..pair[1].offset, Outcome::Absent);
+        }
     }
 
     /// Whether another consumer may receive the message.
@@ -113,11 +123,22 @@ impl LeaseTracker {
                 state.outcomes.push((run, outcome));
                 continue;
             }
-            sent += count;
+            sent += if outcome == Outcome::Absent { 0 } else { count };
             state.acknowledged += count;
             let lease = LeaseId { first: run.start, end: run.end, ..self.id };
             match outcome {
                 Outcome::Done => add(&mut acks.done, lease),
+                // The peer has finished these offsets already. They only join their neighbours into one acknowledgement.
+                Outcome::Absent => acks
+                    .done
+                    .last_mut()
+                    .filter(|last| {
+                        last.end == lease.first
+                            && last.number == lease.number
+                            && last.partition == lease.partition
+                    })
+                    .into_iter()
+                    .for_each(|last| last.end = lease.end),
                 Outcome::Retry => acks.retry.push(lease),
                 Outcome::Release => acks.release.push(lease),
                 Outcome::Reject(reason) => {

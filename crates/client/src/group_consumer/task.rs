@@ -214,6 +214,7 @@ impl GroupTask {
         }
         let Some(lease) = lease else { return };
         let tracker = Arc::new(LeaseTracker::new(lease, self.is_ordered, Arc::clone(&self.shared)));
+        tracker.skip_holes(&messages);
         self.leases.push(OpenLease { tracker: Arc::clone(&tracker), renewed: Instant::now() });
         let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
         let messages = messages.into_iter();

@@ -101,6 +101,7 @@ impl ProducerBuilder {
         client.discover_members();
         let details = client.topic_details(&topic).await?;
         config.message_bytes_max.get_or_insert(details.message_bytes_limit());
+        config.partitioner = details.partitioner.unwrap_or_default();
         let description = details.topic;
         let Some(partitions) = u16::try_from(description.partitions.len()).ok().filter(|count| *count > 0)
         else {

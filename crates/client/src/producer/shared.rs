@@ -21,6 +21,8 @@ pub(super) struct ProducerConfig {
     pub(super) delivery_timeout: Duration,
     /// `None` until the limit of the topic is known.
     pub(super) message_bytes_max: Option<usize>,
+    /// That of the topic when the producer was built.
+    pub(super) partitioner: hcube_core::key::Partitioner,
 }
 
 impl ProducerConfig {
@@ -39,6 +41,7 @@ impl Default for ProducerConfig {
             batches_in_flight: 64,
             delivery_timeout: Duration::from_secs(60),
             message_bytes_max: None,
+            partitioner: hcube_core::key::Partitioner::default(),
         }
     }
 }
