@@ -63,6 +63,8 @@ pub struct Config {
     pub read_bytes_max: usize,
     /// Memory for the consumer groups of Kafka clients that this peer coordinates, in bytes.
     pub group_bytes_max: usize,
+    /// Memory for the keys of a compaction, in bytes. With more keys than fit, it takes several passes.
+    pub key_map_bytes: usize,
     /// Maximum size of the send queue of a link. Beyond it Raft messages are dropped, and links with pending requests
     /// are closed.
     pub link_bytes_max: usize,
@@ -112,6 +114,7 @@ impl Config {
             request_bytes_max: 256 << 20,
             read_bytes_max: 1 << 30,
             group_bytes_max: hcube_coordinator::Config::default().bytes_max,
+            key_map_bytes: hcube_storage::KEY_MAP_BYTES,
             link_bytes_max: 64 << 20,
         }
     }
@@ -123,6 +126,7 @@ impl Config {
             request_bytes_max: self.request_bytes_max.min(memory / 16),
             read_bytes_max: self.read_bytes_max.min(memory / 8),
             group_bytes_max: self.group_bytes_max.min(memory / 8),
+            key_map_bytes: self.key_map_bytes.min(memory / 16),
             link_bytes_max: self.link_bytes_max.min(memory / 16).max(LINK_BYTES_MIN),
             ..self
         }

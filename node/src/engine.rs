@@ -4,6 +4,7 @@
 //! clients, links ──> core (the Peer) ──> log thread ──> core
 //!                                   ├──> readers ─────> core
 //!                                   ├──> maintenance ─> core
+//!                                   ├──> compaction ──> core
 //!                                   ├──> coordinator ─> core
 //!                                   └──> links, clients
 //! ```
@@ -15,6 +16,7 @@
 //! reads ahead, and Raft limits the outstanding work of the core.
 
 mod clock;
+mod compaction_thread;
 mod coordinator_thread;
 mod core_thread;
 mod deadline;
@@ -162,6 +164,9 @@ impl Engine {
             throttle: Arc::clone(&throttle),
         };
         threads.spawn("maintenance", move || maintenance_thread.run())?;
+        let (compactions, steps) = mpsc::channel();
+        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
+        threads.spawn("compaction", move || compaction_thread::run(&steps, &files, &core, &pace))?;
         let (coordinator, coordinator_queue) = mpsc::channel();
         let groups = hcube_coordinator::Config { bytes_max: config.group_bytes_max, ..Default::default() };
         let (applied, core, group_metrics) = (meta.clone(), inputs.clone(), Arc::clone(metrics));
@@ -179,6 +184,7 @@ impl Engine {
             log: log_jobs,
             reads,
             maintenance,
+            compactions,
             links,
             storage,
             throttle: Arc::clone(&throttle),
@@ -267,8 +273,9 @@ fn open_peer(config: &Config, disk: &RealDisk, member: MemberIdentity) -> Result
     );
     remove_orphans(disk, &recovery)
         .map_err(|source| Error::Io { what: "cannot clean up the sorted files", source })?;
-    let storage =
-        Storage::new(disk.clone(), reader).with_reserved_bytes(RESERVED_SEGMENTS * config.segment_bytes);
+    let storage = Storage::new(disk.clone(), reader)
+        .with_reserved_bytes(RESERVED_SEGMENTS * config.segment_bytes)
+        .with_key_map(hcube_core::key::KeyHasher::new(rand::random()), config.key_map_bytes);
     Ok(OpenedPeer { peer, log, storage, clock })
 }
 

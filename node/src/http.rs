@@ -15,6 +15,7 @@ mod error;
 mod groups;
 mod host;
 mod kafka_groups;
+mod keys;
 mod origin;
 mod peer;
 mod publish;
@@ -29,6 +30,7 @@ mod times;
 mod topics;
 mod upgrade;
 mod usage;
+mod watch;
 
 use std::sync::Arc;
 

@@ -14,6 +14,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 mod auth;
+mod compaction;
 mod groups;
 mod http;
 mod kafka_groups;
@@ -77,6 +78,7 @@ pub struct Metrics {
     dead_bytes: Gauge,
     requests_in_flight: Gauge,
     polls_shared: Counter,
+    compaction: compaction::CompactionMetrics,
     links_up: Gauge,
     members: Family<StateLabel, Gauge>,
     members_draining: Gauge,
@@ -148,6 +150,7 @@ impl Metrics {
             dead_bytes: Gauge::default(),
             requests_in_flight: Gauge::default(),
             polls_shared: Counter::default(),
+            compaction: compaction::CompactionMetrics::default(),
             links_up: Gauge::default(),
             members: Family::default(),
             members_draining: Gauge::default(),
@@ -192,6 +195,7 @@ impl Metrics {
         r.register("sorted_files", "Sorted files, which store records after they leave the write-ahead log", self.sorted_files.clone());
         r.register_with_unit("records", "Size of live records in sorted files", Unit::Bytes, self.live_bytes.clone());
         r.register_with_unit("deleted_records", "Size of deleted records in sorted files; their space is freed when the files are merged", Unit::Bytes, self.dead_bytes.clone());
+        self.compaction.register(r);
         r.register("requests_in_flight", "Requests in flight, including forwarded ones", self.requests_in_flight.clone());
         r.register("polls_shared", "Polls answered with the data of another poll, instead of a request to the leader", self.polls_shared.clone());
         r.register("links_up", "Peers with an established link", self.links_up.clone());
@@ -243,6 +247,7 @@ impl Metrics {
         self.live_bytes.set(i64::try_from(status.live_bytes).unwrap_or(i64::MAX));
         self.dead_bytes.set(i64::try_from(status.dead_bytes).unwrap_or(i64::MAX));
         self.requests_in_flight.set(gauge_value(status.calls));
+        self.compaction.update(status);
         self.polls_shared.inner().store(status.polls_shared, Ordering::Relaxed);
         self.links_up.set(gauge_value(status.links.len()));
         self.disk_full.set(status.disk_full.into());

@@ -8,6 +8,7 @@ pub(crate) mod broker;
 pub(crate) mod caller;
 pub(crate) mod clients;
 pub(crate) mod cluster_view;
+pub(crate) mod compaction;
 pub(crate) mod connection;
 pub(crate) mod ending;
 pub(crate) mod error;
@@ -16,6 +17,7 @@ pub(crate) mod groups;
 pub(crate) mod kafka_commits;
 pub(crate) mod kafka_groups;
 pub(crate) mod kafka_lag;
+pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod member_status;
 pub(crate) mod memory;
@@ -100,6 +102,8 @@ pub struct Config {
     pub response_bytes_max: usize,
     /// Memory for the messages that subscriptions send, in bytes.
     pub chunk_bytes_max: usize,
+    /// Memory for the keys of the partitions that clients read by key, in bytes.
+    pub key_bytes_max: usize,
     /// Limits of one publish to a topic without a limit of its own.
     pub publish: PublishLimits,
     /// Partitions of a topic that a Kafka client creates without a number.
@@ -125,6 +129,7 @@ impl Default for Config {
             body_bytes_max: 256 << 20,
             response_bytes_max: 512 << 20,
             chunk_bytes_max: 1 << 30,
+            key_bytes_max: 1 << 30,
             publish: PublishLimits::default(),
             kafka_partitions: 1,
             timeout_ms: 10_000,
@@ -152,6 +157,7 @@ impl Config {
             body_bytes_max: self.body_bytes_max.min(memory / 16),
             response_bytes_max: self.response_bytes_max.min(memory / 16),
             chunk_bytes_max: self.chunk_bytes_max.min(memory / 16),
+            key_bytes_max: self.key_bytes_max.min(memory / 8),
             ..self
         }
     }
@@ -184,6 +190,7 @@ pub(crate) struct Service {
     pub round_robin: RoundRobin,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
+    pub keys: keys::KeyIndexes,
     /// For messages that are parsed and stored.
     pub work_memory: MemoryBudget,
     /// Consumer groups that clients pull.
@@ -204,6 +211,7 @@ impl Service {
             round_robin: RoundRobin::default(),
             feeds: Feeds::new(FOLLOWED_PARTITIONS_MAX, config.chunk_bytes_max),
             read_cache: ReadCache::default(),
+            keys: keys::KeyIndexes::new(config.key_bytes_max),
             work_memory: MemoryBudget::for_requests(config.body_bytes_max),
             groups: GroupRegistry::default(),
             clients: ClientRegistry::default(),

@@ -41,6 +41,7 @@ pub(super) struct Outputs {
     pub log: Sender<LogJob<RealDisk>>,
     pub reads: Sender<ReadJob>,
     pub maintenance: Sender<MaintenanceJob>,
+    pub compactions: Sender<hcube_broker::compaction::CompactionStep>,
     pub coordinator: Sender<Vec<CoordinatorInput>>,
     pub links: Links,
     pub storage: Arc<Storage<RealDisk>>,
@@ -255,6 +256,8 @@ impl Core {
             Action::Receive { file, partition, batches, is_last } => {
                 outputs.maintenance_job(MaintenanceJob::Receive { file, partition, batches, is_last });
             }
+            // The thread only ends with the process.
+            Action::Compact(step) => _ = outputs.compactions.send(step),
             Action::RemoveFiles(files) => outputs.maintenance_job(MaintenanceJob::Remove(files)),
         }
     }

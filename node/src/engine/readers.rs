@@ -162,6 +162,7 @@ mod tests {
                 timestamp_ms: 0,
                 max_bytes: 1,
                 max_records: 1,
+                keeps_holes: false,
                 sources: Vec::new(),
             };
             let queued_at = Instant::now().checked_sub(waited).unwrap();

@@ -242,6 +242,9 @@ async fn dispatch(
             }
         }
         Operation::ListKafkaGroups => kafka_groups::list(&context).await,
+        Operation::ListKeys => super::keys::list(&context).await,
+        Operation::GetKey => super::keys::get(&context).await,
+        Operation::DeleteKey => super::keys::delete(&context).await,
         Operation::ListKafkaCommits => kafka_groups::list_commits(&context).await,
         Operation::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).await,
         Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup => {

@@ -108,7 +108,15 @@ pub(super) async fn route(
 ) -> Result<Response, Problem> {
     let query = RouteQuery::parse(query.unwrap_or_default())?;
     let topic = broker.topic(name, TopicAccess::Describe).await?;
-    let partition = query.choose(topic.partitions)?;
+    let partition = match &query {
+        RouteQuery::Key(key) => broker
+            .handle
+            .meta()
+            .typed_settings(topic.id)
+            .partitioner
+            .partition(key.as_bytes(), topic.partitions),
+        query => query.choose(topic.partitions)?,
+    };
     // This request is routed to the leader in the same way as a publish.
     let request = Request::Describe { topic: topic_ref(&topic), partition };
     let reply = broker.request_with(request, RequestKind::Other, ROUTE_TIMEOUT_MS).await;

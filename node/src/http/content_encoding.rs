@@ -7,7 +7,6 @@ use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use hcube_api::{Code, Problem};
 use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
-use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 use tokio::sync::Semaphore;
 
 use crate::service::memory::Reservation;
@@ -19,13 +18,10 @@ const ENCODINGS_MAX: usize = 4;
 /// Bodies that are decompressed at a time. The others wait, so that the decoders use little memory together.
 const CONCURRENCY: usize = 4;
 static DECODERS: Semaphore = Semaphore::const_new(CONCURRENCY);
-/// Bytes that a zstd decoder may need to look back. RFC 9659 allows the same for HTTP.
-const WINDOW_BYTES_MAX: u64 = 8 << 20;
+/// A zstd decoder may need to look back 2^23 bytes. RFC 9659 allows the same for HTTP.
+const WINDOW_LOG_MAX: u32 = 23;
 /// Memory is reserved for the output in steps of this size.
 const STEP_BYTES: u64 = 256 << 10;
-
-/// The magic number of a zstd frame that decoders skip (RFC 8878, section 3.1.2). The lowest four bits are free.
-const SKIPPABLE_FRAME: u32 = 0x184D_2A50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
@@ -196,26 +192,9 @@ fn is_zlib(input: &[u8]) -> bool {
 
 /// Decodes all frames of zstd data.
 fn decode_zstd(rest: &mut &[u8], output: &mut Output<'_>) -> Result<(), Fault> {
-    let mut frames = FrameDecoder::new();
-    frames.set_max_window_size(WINDOW_BYTES_MAX);
-    while !rest.is_empty() {
-        if let Some((magic, after)) = rest.split_first_chunk::<4>()
-            && u32::from_le_bytes(*magic) & !0xf == SKIPPABLE_FRAME
-        {
-            let length =
-                after.split_first_chunk::<4>().map(|(length, after)| (u32::from_le_bytes(*length), after));
-            let skipped = length.and_then(|(length, after)| after.get(length as usize..));
-            *rest = skipped.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
-            continue;
-        }
-        let decoder = StreamingDecoder::new_with_decoder(&mut *rest, &mut frames);
-        output.append(decoder.map_err(io::Error::other)?)?;
-        let expected = frames.get_checksum_from_data();
-        if expected.is_some() && expected != frames.get_calculated_checksum() {
-            return Err(io::Error::other("the checksum does not match").into());
-        }
-    }
-    Ok(())
+    let mut decoder = zstd::Decoder::with_buffer(rest)?;
+    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    output.append(decoder)
 }
 
 #[cfg(test)]

@@ -94,6 +94,18 @@ pub(super) struct RequestContext<'s> {
 }
 
 impl RequestContext<'_> {
+    /// Gives a response the path of a request that this peer has served itself.
+    pub fn with_own_path(&self, mut response: super::body::Response) -> super::body::Response {
+        let view = self.broker.view();
+        super::response::set_path(&mut response, &[view.status.vertex], view.dimension);
+        response
+    }
+
+    /// Whether the client accepts offsets without a message in binary frames.
+    pub fn accepts_holes(&self) -> bool {
+        self.parts.headers.contains_key(hcube_api::headers::HOLES)
+    }
+
     /// The first name in the path.
     pub fn name(&self) -> &Name {
         &self.names[0]

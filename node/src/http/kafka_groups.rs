@@ -17,13 +17,13 @@ use crate::service::kafka_lag::{GroupInTopic, describe_all};
 /// `GET /v1/kafka-groups`
 pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Problem> {
     let groups = describe_all(&context.broker, selected_topic(context).await?.as_ref(), false).await?;
-    Ok(with_own_path(context, response::json(StatusCode::OK, &KafkaGroupList::from(groups))))
+    Ok(context.with_own_path(response::json(StatusCode::OK, &KafkaGroupList::from(groups))))
 }
 
 /// `GET /v1/kafka-commits`
 pub(super) async fn list_commits(context: &RequestContext<'_>) -> Result<Response, Problem> {
     let commits = kafka_commits::list(&context.broker, selected_topic(context).await?.as_ref()).await?;
-    Ok(with_own_path(context, response::json(StatusCode::OK, &commits)))
+    Ok(context.with_own_path(response::json(StatusCode::OK, &commits)))
 }
 
 /// `POST /v1/topics/{topic}/kafka-commits`
@@ -33,7 +33,7 @@ pub(super) async fn store_commits(
 ) -> Result<Response, ServeError> {
     let body = context.json_body(body).await?;
     kafka_commits::store(&context.broker, context.name(), &json::from_slice(&body.bytes)?).await?;
-    Ok(with_own_path(context, response::empty(StatusCode::NO_CONTENT)))
+    Ok(context.with_own_path(response::empty(StatusCode::NO_CONTENT)))
 }
 
 /// The topic in the query of a list, if the client may read it.
@@ -43,12 +43,6 @@ async fn selected_topic(context: &RequestContext<'_>) -> Result<Option<Name>, Pr
         context.broker.topic(topic, SUBSCRIBE).await?;
     }
     Ok(topic)
-}
-
-fn with_own_path(context: &RequestContext<'_>, mut response: Response) -> Response {
-    let view = context.broker.view();
-    response::set_path(&mut response, &[view.status.vertex], view.dimension);
-    response
 }
 
 /// `/v1/topics/{topic}/kafka-groups/{group}`

@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep};
 
 use super::body::Response;
 use super::context::RequestContext;
-use super::subscribe;
 use super::times::Times;
+use super::{response, subscribe};
 use crate::service::broker::BrokerClient;
 use crate::service::caller::SUBSCRIBE;
-use crate::service::error::shutting_down;
+use crate::service::error::{holes_unsupported, shutting_down};
 use crate::service::phase::closed;
 use crate::service::reader::partitions::{read_or_wait, start_position};
 use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
@@ -83,7 +83,7 @@ async fn serve(
         },
     };
     if format.is_subscription() {
-        return subscribe::subscribe(context, reader, partitions, &start, format, times).await;
+        return subscribe::subscribe(context, reader, partitions, &start, (format, times), None).await;
     }
     let mut phases = context.service.phases.clone();
     let chunks = async {
@@ -94,13 +94,26 @@ async fn serve(
             read_or_wait(&reader, partitions, &start, limits).await
         }
     };
-    let chunks = tokio::select! {
+    let mut chunks = tokio::select! {
         chunks = chunks => chunks?,
         // The client continues its long poll at another peer.
         () = closed(&mut phases), if query.wait_ms > 0 => return Err(shutting_down()),
         problem = context.broker.revoked(SUBSCRIBE, topic), if query.wait_ms > 0 => return Err(problem),
     };
-    encode::response(&context.broker, topic, &start, query, format, times, chunks).await
+    let mut has_holes = false;
+    for chunk in &mut chunks {
+        match chunk.first_hole() {
+            Some(_) if format != PullFormat::Batches || context.accepts_holes() => has_holes = true,
+            Some(0) => return Err(holes_unsupported(&topic.name)),
+            Some(first) => chunk.batches.truncate(first),
+            None => {}
+        }
+    }
+    let mut response = encode::response(&context.broker, topic, &start, query, format, times, chunks).await?;
+    if has_holes || context.broker.may_have_holes(topic) {
+        response::set(&mut response, HeaderName::from_static(headers::HOLES), "possible");
+    }
+    Ok(response)
 }
 
 /// The node at a vertex.

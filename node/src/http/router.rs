@@ -96,7 +96,8 @@ fn match_endpoint(
             endpoint.node = Some(NodeId(number.ok_or_else(invalid)?));
         } else if parameter == "group" && is_kafka_group {
             endpoint.names.push(alias_of(value));
-        } else {
+        } else if parameter != "key" {
+            // A key is any text. Its handler decodes it.
             endpoint.names.push(value.parse()?);
         }
     }

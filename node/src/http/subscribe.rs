@@ -23,9 +23,10 @@ use super::body::{Body, Response};
 use super::context::RequestContext;
 use super::response;
 use super::times::Times;
+use super::watch::Watch;
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
-use crate::service::error::{not_ready, shutting_down, unknown_topic};
+use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
 use crate::service::phase::closed;
 use crate::service::reader::TopicReader;
 use crate::service::subscription::{
@@ -50,8 +51,8 @@ pub(super) async fn subscribe(
     reader: TopicReader,
     partitions: Range<u16>,
     start: &Start,
-    format: PullFormat,
-    times: Times,
+    (format, times): (PullFormat, Times),
+    watch: Option<Watch>,
 ) -> Result<Response, Problem> {
     let permit = context.connection.limits.subscription(partitions.len(), context.broker.caller.tenant())?;
     let gauge = context.service.node.metrics().http.subscription();
@@ -68,14 +69,24 @@ pub(super) async fn subscribe(
     let dimension = context.broker.view().dimension;
     let service = Arc::clone(context.service);
     let memory = SubscriptionMemory::new(context.connection);
+    let holes = match (context.accepts_holes(), context.broker.may_have_holes(&reader.topic)) {
+        (true, false) if watch.is_none() => Holes::Undeclared,
+        (false, _) if format == PullFormat::BatchStream => Holes::Unsupported,
+        _ => Holes::Sent,
+    };
+    let declares_holes =
+        context.broker.may_have_holes(&reader.topic) || holes == Holes::Sent && context.accepts_holes();
     let subscription =
-        Subscription { reader, format, times, cursor: cursor.clone(), sender, service, memory };
+        Subscription { reader, format, times, holes, watch, cursor: cursor.clone(), sender, service, memory };
     let mut response = Response::new(Body::stream(receiver, async move {
         subscription.run(offsets).await;
         drop((permit, gauge));
     }));
     response::set_path(&mut response, &path, dimension);
     response::set(&mut response, HeaderName::from_static(headers::NEXT), &cursor);
+    if declares_holes {
+        response::set(&mut response, HeaderName::from_static(headers::HOLES), "possible");
+    }
     let media_type = HeaderValue::from_static(format.media_type());
     response.headers_mut().insert(CONTENT_TYPE, media_type);
     // Proxies deliver each message at once only if they neither compress nor buffer the response.
@@ -84,11 +95,22 @@ pub(super) async fn subscribe(
     Ok(response)
 }
 
+/// What happens at the first offset without a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Holes {
+    Sent,
+    /// The client checks the offsets, because the topic was not compacted when it began. It has to connect again.
+    Undeclared,
+    Unsupported,
+}
+
 struct Subscription {
     reader: TopicReader,
     /// Events or frames.
     format: PullFormat,
     times: Times,
+    holes: Holes,
+    watch: Option<Watch>,
     /// The position after the last message that was sent.
     cursor: Cursor,
     sender: mpsc::Sender<Bytes>,
@@ -99,11 +121,11 @@ struct Subscription {
 impl Subscription {
     async fn run(mut self, offsets: StartOffsets) {
         let (service, reader) = (Arc::clone(&self.service), self.reader.clone());
-        let (memory, is_sorted) = (self.memory.clone(), !self.sends_frames());
+        let (memory, is_sorted) = (self.memory.clone(), !self.sends_frames() && self.watch.is_none());
         let (reads, chunks) = subscription::read(service, memory, reader, offsets, is_sorted);
         // The first buffer tells the client that the subscription works, and where it starts.
         let first = if self.sends_frames() { self.keep_alive() } else { sse::start(&self.cursor).into() };
-        if self.sender.send(first).await.is_err() {
+        if self.sender.send(first).await.is_err() || self.send_caught_up().await.is_err() {
             return;
         }
         if let Ok(problem) = self.relay(chunks, reads).await {
@@ -149,7 +171,11 @@ impl Subscription {
                         if let Err(problem) = self.send(&chunk).await? {
                             return Ok(problem);
                         }
-                        keep_alive.reset();
+                        self.send_caught_up().await?;
+                        // A watch may have sent nothing.
+                        if self.watch.is_none() {
+                            keep_alive.reset();
+                        }
                     }
                     Some(Err(problem)) => return Ok(problem),
                     None => return Ok(shutting_down()),
@@ -176,6 +202,20 @@ impl Subscription {
     async fn send(&mut self, buffered: &BufferedChunk) -> Result<Result<(), Problem>, Disconnected> {
         let shared = &buffered.shared;
         let chunk = &shared.chunk;
+        if self.holes != Holes::Sent && chunk.first_hole().is_some() {
+            let is_undeclared = self.holes == Holes::Undeclared;
+            return Ok(Err(if is_undeclared {
+                not_ready("the topic is compacted now; connect again")
+            } else {
+                holes_unsupported(&self.reader.topic.name)
+            }));
+        }
+        if let Some(watch) = &mut self.watch {
+            return match watch.examine(&self.reader, chunk).await {
+                Ok(()) => self.send_events(buffered).await,
+                Err(problem) => Ok(Err(problem)),
+            };
+        }
         if self.sends_frames() {
             return match shared.frames() {
                 Ok(frames) => Ok(Ok(self.push(buffered, frames).await?)),
@@ -206,10 +246,13 @@ impl Subscription {
 
     /// Sends a chunk's messages as events with the cursor of this subscription.
     async fn send_events(&mut self, buffered: &BufferedChunk) -> Result<Result<(), Problem>, Disconnected> {
-        let messages = match self.times.messages(&buffered.shared.chunk) {
+        let mut messages = match self.times.messages(&buffered.shared.chunk) {
             Ok(messages) => messages,
             Err(problem) => return Ok(Err(problem)),
         };
+        if let Some(watch) = &self.watch {
+            messages.retain(|message| watch.query.matches(message.record.key.as_deref()));
+        }
         let is_short = self.cursor.iter().count() <= CURSOR_PARTITIONS;
         let mut buffer = Vec::new();
         let last = messages.len().saturating_sub(1);
@@ -224,7 +267,18 @@ impl Subscription {
         if !buffer.is_empty() {
             self.push(buffered, buffer.into()).await?;
         }
+        self.cursor.set(buffered.shared.chunk.partition, buffered.shared.end);
         Ok(Ok(()))
+    }
+
+    /// Sends the event of a watch that has just caught up.
+    async fn send_caught_up(&mut self) -> Result<(), Disconnected> {
+        if !self.watch.as_mut().is_some_and(|watch| watch.catches_up(&self.cursor)) {
+            return Ok(());
+        }
+        let mut event = Vec::new();
+        sse::write_caught_up(&mut event, &self.cursor);
+        self.sender.send(event.into()).await.map_err(|_| Disconnected)
     }
 
     /// Sends a part of a chunk.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use hcube_api::topics::{
-    NewTopic, OffsetRange, Partition, PurgeTopic, ReplicaInfo, RetentionPolicy, TopicDescription,
-    TopicDetails, TopicList, TopicQuery, TopicSummary,
+    NewTopic, OffsetRange, Partition, Partitioner, PurgeTopic, ReplicaInfo, RetentionPolicy, TopicCompaction,
+    TopicDescription, TopicDetails, TopicOverview, TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, Problem, json};
 use hcube_broker::{Answer, Request};
@@ -21,6 +21,7 @@ use super::response;
 use crate::service::broker::{BrokerClient, BrokerReply, topic_ref};
 use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
+use crate::service::compaction;
 use crate::service::error::RequestKind;
 use crate::service::reader::partitions::resolve_offsets;
 use crate::service::topic_settings::TopicSettings;
@@ -40,7 +41,8 @@ pub(super) async fn list(broker: &BrokerClient, query: &str) -> Result<Response,
         query.after.as_ref().is_none_or(|after| topic.name > *after)
             && broker.caller.check(&view.meta.access, TopicAccess::Describe, target).is_ok()
     });
-    let mut list = TopicList::default();
+    let mut overview = TopicOverview::default();
+    let list = &mut overview.list;
     if query.offsets {
         let (topics, has_more) = page(&mut visible);
         let offsets = offsets(broker, &topics).await;
@@ -51,7 +53,18 @@ pub(super) async fn list(broker: &BrokerClient, query: &str) -> Result<Response,
     } else {
         list.topics = visible.map(|topic| summary(broker, topic)).collect();
     }
-    let mut response = response::json(StatusCode::OK, &list);
+    let listed = overview.list.topics.iter().filter_map(|summary| view.meta.topic(&summary.name));
+    let compacted = listed.filter_map(|topic| Some((topic, compaction::mode(&view.meta, topic)?)));
+    let described = compacted.map(|(topic, mode)| async move {
+        let described =
+            if query.offsets { broker.topic_compaction(topic, DESCRIBE_TIMEOUT_MS).await } else { None };
+        (topic.name.clone(), described.unwrap_or_else(|| TopicCompaction::new(mode, Vec::new())))
+    });
+    overview.compaction = futures_util::stream::iter(described.collect::<Vec<_>>())
+        .buffer_unordered(4 * CONCURRENCY)
+        .collect()
+        .await;
+    let mut response = response::json(StatusCode::OK, &overview);
     response::set_path(&mut response, &[view.status.vertex], view.dimension);
     Ok(response)
 }
@@ -194,8 +207,10 @@ async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDe
         let (broker, request) = (broker.clone(), Request::Describe { topic: topic_ref(topic), partition });
         async move { (partition, broker.request_with(request, RequestKind::Other, DESCRIBE_TIMEOUT_MS).await) }
     };
-    let replies: Vec<_> =
-        futures_util::stream::iter((0..topic.partitions).map(describe)).buffered(CONCURRENCY).collect().await;
+    let replies = futures_util::stream::iter((0..topic.partitions).map(describe))
+        .buffered(CONCURRENCY)
+        .collect::<Vec<_>>();
+    let (replies, compaction) = tokio::join!(replies, broker.topic_compaction(topic, DESCRIBE_TIMEOUT_MS));
     let mut partitions = Vec::with_capacity(replies.len());
     for (partition, reply) in replies {
         let planned = planned_partition(&view, topic, partition);
@@ -205,7 +220,9 @@ async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDe
             Err(_) => planned,
         });
     }
-    Ok(topic_body(&view, topic, partitions))
+    let mut details = topic_body(&view, topic, partitions);
+    details.compaction = compaction;
+    Ok(details)
 }
 
 fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> TopicDetails {
@@ -220,7 +237,12 @@ fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> 
         read_replicas,
         partitions,
     });
-    let bytes = view.meta.typed_settings(topic.id).message_bytes_max;
+    let settings = view.meta.typed_settings(topic.id);
+    details.partitioner =
+        Some(settings.partitioner).filter(|partitioner| *partitioner != Partitioner::default());
+    details.compaction =
+        compaction::mode(&view.meta, topic).map(|mode| TopicCompaction::new(mode, Vec::new()));
+    let bytes = settings.message_bytes_max;
     details.max_message_bytes = bytes.and_then(|bytes| (bytes as u64).try_into().ok());
     details.settings = TopicSettings::new(view.meta.stored_settings(topic)).others();
     details

@@ -118,7 +118,7 @@ pub(super) async fn replace(
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let edit = |settings: &mut TopicSettings| {
-            *settings = TopicSettings::default();
+            settings.clear();
             resource.configs.iter().try_for_each(|config| {
                 settings.set(config.name.as_str(), config.value.as_ref().map(KafkaString::as_str))
             })

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use hcube_api::topics::{CreateTopic, Partitions, PatchTopic};
+use hcube_api::topics::{Partitioner, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
 use hcube_core::access::Verb;
-use hcube_core::meta::Topic;
+use hcube_core::feature;
+use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequestData,
@@ -18,14 +19,27 @@ use super::error;
 use super::names::{TopicKey, parse_name, uuid};
 use super::request::KafkaContext;
 use crate::service::caller::TopicAccess;
-use crate::service::topic_settings::TopicSettings;
+use crate::service::topic_settings::{TopicSettings, set_partitioner};
+use crate::service::topics::ChangedTopic;
 
 /// Creates a topic on its first use, as Kafka does.
 pub(super) async fn create_on_first_use(context: &KafkaContext, name: &Name) -> Result<Arc<Topic>, Problem> {
-    let settings = CreateTopic { partitions: partitions(context, -1)?, ..CreateTopic::default() };
-    let created = context.broker.create_topic(name, settings).await;
+    let created = create_with(context, name, partitions(context, -1)?, StoredSettings::default()).await;
     context.audit("CreateTopics", &name.to_string().into(), created.as_ref().map(|_| ()));
     Ok(Arc::new(created?.topic))
+}
+
+/// Most Kafka clients use murmur2, so hcube's own follow them in the topics that those create.
+async fn create_with(
+    context: &KafkaContext,
+    name: &Name,
+    partitions: Partitions,
+    mut settings: StoredSettings,
+) -> Result<ChangedTopic, Problem> {
+    if context.broker.handle.meta().feature_level >= feature::COMPACTION {
+        set_partitioner(&mut settings.annotations, Partitioner::Murmur2);
+    }
+    context.broker.create_stored_topic(name, partitions, String::new(), settings).await
 }
 
 pub(super) async fn create(
@@ -94,8 +108,7 @@ async fn create_topic(
         .with_replication_factor(meta.replication.into())
         .with_configs(Some(configs.collect()));
     if !validate_only {
-        let created =
-            context.broker.create_stored_topic(&name, partitions, String::new(), settings.stored()).await?;
+        let created = create_with(context, &name, partitions, settings.stored()).await?;
         if !created.is_new {
             return Err(exists());
         }

@@ -12,6 +12,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
+use hcube_core::key::Partitioner;
 use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::{Batch, BatchProducer, HEADER_BYTES, Record};
@@ -139,7 +140,7 @@ pub(crate) async fn append_message(
 ) -> Result<Appended, Problem> {
     let append = |topic: Arc<Topic>| async move {
         let default = round_robin.next(topic.partitions);
-        let parts = build_batches(&topic, request, message, default).await?;
+        let parts = build_batches(broker, &topic, request, message, default).await?;
         let Some([part]) = parts.first().map(|batches| &batches[..]) else {
             return Err(Problem::new(Code::Internal, "one message has several batches"));
         };
@@ -161,7 +162,7 @@ pub(crate) async fn append_messages(
 ) -> Result<AppendedBatches, Problem> {
     let append = |topic: Arc<Topic>| async move {
         let default = round_robin.next(topic.partitions);
-        let parts = build_batches(&topic, request, messages, default).await?;
+        let parts = build_batches(broker, &topic, request, messages, default).await?;
         let uses_default = messages.iter().any(|one| one.partition.is_none() && one.record.key.is_none());
         let default = uses_default.then_some(default);
         append_all(broker, &topic, &parts, default).await
@@ -185,6 +186,7 @@ struct PartitionBatch {
 
 /// Encodes the messages of each partition.
 async fn build_batches(
+    broker: &BrokerClient,
     topic: &Topic,
     request: &PublishRequest,
     messages: &[ParsedMessage],
@@ -194,8 +196,12 @@ async fn build_batches(
         check_partition(topic, partition)?;
     }
     let bytes = messages.iter().map(|message| message.record.encoded_bytes()).sum();
-    let (request, messages, partitions) = (request.clone(), messages.to_vec(), topic.partitions);
+    let (request, mut messages, partitions) = (request.clone(), messages.to_vec(), topic.partitions);
+    let partitioner = broker.handle.meta().typed_settings(topic.id).partitioner;
     let build = move || {
+        for message in messages.iter_mut().filter(|message| message.partition.is_none()) {
+            message.partition = message.record.key.as_ref().map(|key| partitioner.partition(key, partitions));
+        }
         let by_partition: BTreeMap<u16, _> = request.distribute(messages, partitions, default)?;
         let build = |(partition, records): (u16, Vec<Record>)| {
             let batches = split(request.producer, &records)?.into_iter();
@@ -243,6 +249,9 @@ fn send(
     if meta.feature_level < feature::LARGE_BATCHES {
         check_for_old_peers(&batch)?;
     }
+    if !batch.is_kafka() && meta.may_have_holes(topic.id) {
+        check_keys(topic, &meta.typed_settings(topic.id), partition, &batch)?;
+    }
     let request = Request::Publish { topic: topic_ref(topic), partition, batch };
     let shard = request.shard(&meta);
     let reply = broker.handle.send(request, broker.timeout_ms, connection);
@@ -256,6 +265,32 @@ fn send(
         let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
         Ok(Appended { ack, replicas, partitions, path })
     })
+}
+
+/// In a compacted topic, refuses messages that could never be replaced: those without a key, and those that a client of an earlier
+/// version has sent to the partition of xxh3.
+fn check_keys(topic: &Topic, settings: &TypedSettings, partition: u16, batch: &Batch) -> Result<(), Problem> {
+    let (mut lacks_key, mut is_misplaced) = (false, false);
+    let is_at =
+        |partitioner: Partitioner, key: &[u8]| partitioner.partition(key, topic.partitions) == partition;
+    let has_other = settings.partitioner != Partitioner::Xxh3;
+    batch.each_key(|_, record| {
+        lacks_key |= record.key.is_none();
+        is_misplaced |= has_other
+            && record
+                .key
+                .is_some_and(|key| !is_at(settings.partitioner, key) && is_at(Partitioner::Xxh3, key));
+    })?;
+    let (name, partitioner) = (&topic.name, settings.partitioner);
+    let detail = match (settings.is_compacted, lacks_key, is_misplaced) {
+        (true, true, _) => format!("topic {name} is compacted, so each message needs a key"),
+        (true, _, true) => format!(
+            "topic {name} is compacted and has the partitioner {partitioner}, which does not assign this key to partition {partition}; \
+             update the client, or do not set the partition"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Problem::invalid(detail))
 }
 
 /// Refuses a batch that peers of older versions cannot read. The headers of Kafka's batches are checked with their records.

@@ -148,6 +148,14 @@ pub(crate) fn may_be_stale_topic(problem: &Problem) -> bool {
     }
 }
 
+/// The problem of a client that needs a message at each offset.
+pub(crate) fn holes_unsupported(topic: &Name) -> Problem {
+    let detail = format!(
+        "topic {topic} is compacted, so some offsets have no message; update hcube-client or the command hcube to read it"
+    );
+    Problem::new(Code::NotAcceptable, detail).with("reason", "holes-unsupported")
+}
+
 #[cfg(test)]
 mod tests {
     use hcube_api::error::Retry;

@@ -108,11 +108,21 @@ async fn lag_at(
     lag.partition = partition;
     lag.position = position;
     lag.high_watermark = chunk.high_watermark;
+    let from = if position.is_some() { chunk.from } else { chunk.log_start };
+    let mut messages = chunk.high_watermark.saturating_sub(from);
+    if messages > 0 && reader.broker.may_have_holes(&reader.topic) {
+        messages = reader
+            .broker
+            .partition_compaction(&reader.topic, partition, from)
+            .await?
+            .messages
+            .clamp(1, messages);
+    }
     if position.is_some() {
-        lag.lag = Some(chunk.high_watermark.saturating_sub(chunk.from));
+        lag.lag = Some(messages);
         lag.lag_seconds = Some(age_seconds(chunk.batches.first().map(|batch| batch.timestamp_ms)));
     } else {
-        lag.without_commit = Some(chunk.high_watermark.saturating_sub(chunk.log_start));
+        lag.without_commit = Some(messages);
     }
     Ok(lag)
 }

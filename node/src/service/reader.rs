@@ -14,7 +14,7 @@ use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
 use hcube_core::record::kafka::NO_TIMESTAMP;
-use hcube_core::record::{Batch, is_large, plain_bytes};
+use hcube_core::record::{Batch, is_large, is_sparse, messages_count, plain_bytes};
 
 use super::blocking::run_expanding;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
@@ -112,7 +112,9 @@ impl TopicReader {
             max_bytes: limits.bytes,
             wait_ms: limits.wait_ms,
             replica: self.replica,
-            leader: self.leader,
+            // Followers would only redirect the read.
+            leader: self.leader
+                || (self.replica.is_none() && self.broker.handle.meta().may_have_holes(self.topic.id)),
         };
         let timeout_ms = self.broker.timeout_ms.saturating_add(limits.wait_ms);
         let BrokerReply { answer, path } =
@@ -146,6 +148,16 @@ impl TopicChunk {
         };
         let count = self.batches.iter().take_while(fits).count().max(1);
         self.batches.truncate(count);
+    }
+
+    /// The index of the first batch that has a hole, or follows one.
+    pub fn first_hole(&self) -> Option<usize> {
+        let mut next = self.from;
+        self.batches.iter().position(|stored| {
+            let has_hole = stored.base_offset > next || is_sparse(&stored.batch);
+            next = stored.base_offset + u64::from(messages_count(&stored.batch));
+            has_hole
+        })
     }
 
     /// The offset after the last record. `None` if there is no batch or the last one is damaged.
@@ -214,11 +226,12 @@ impl TopicChunk {
     /// `damaged`.
     pub fn messages_with_times(&self, has_append_times: bool) -> Result<Vec<Message>, Problem> {
         let mut messages = Vec::new();
-        for BatchFrame { partition, base_offset, timestamp_ms, batch } in self.exact_frames()? {
+        for frame in self.exact_frames()? {
+            let BatchFrame { partition, timestamp_ms, ref batch, .. } = frame;
             let has_times = batch.has_producer_times(has_append_times);
             let records =
                 batch.exact_records(timestamp_ms, has_append_times).map_err(|error| damaged(&error))?;
-            for (offset, exact) in (base_offset..).zip(records).filter(|(offset, _)| *offset >= self.from) {
+            for (offset, exact) in frame.offsets().zip(records).filter(|(offset, _)| *offset >= self.from) {
                 let mut record = exact.to_record();
                 if has_times && exact.timestamp_ms != NO_TIMESTAMP {
                     record.headers.push((
@@ -261,7 +274,7 @@ impl TopicChunk {
 /// The records of a batch from this offset on, as far as clients can receive them at once.
 fn part_from(stored: StoredBatch, from: u64) -> Result<StoredBatch, hcube_core::record::BatchError> {
     let batch = Batch::parse(stored.batch.clone())?;
-    if !batch.is_kafka() {
+    if !batch.is_kafka() && !batch.is_sparse() {
         return Ok(stored);
     }
     let part = batch.part(u32::try_from(from - stored.base_offset).unwrap_or(u32::MAX))?;

@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 
 use hcube_api::Problem;
+use hcube_core::key::Partitioner;
 use hcube_core::limits::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MAX};
 use hcube_core::meta::settings::{
-    CLEANUP_POLICY, MESSAGE_BYTES, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
+    CLEANUP_POLICY, COMPACTED, DIRTY_RATIO, LAG_MAX, LAG_MIN, MESSAGE_BYTES, OWN_PREFIX, PARTITIONER,
+    SEGMENT_BYTES, SEGMENT_MS, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE, TOMBSTONE_RETENTION,
 };
 use hcube_core::meta::{Annotations, Meta, StoredSettings, TypedSettings};
 use hcube_core::topic::{Name, Retention};
@@ -17,8 +19,6 @@ use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas};
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
-/// An annotation beside a `cleanup.policy` that was set with Kafka's rules for `compact`.
-const COMPACT_RULES: &str = "hcube.compact-rules";
 
 /// Kafka's default for `max.message.bytes`.
 pub(crate) const BATCH_BYTES_DEFAULT: usize = MESSAGE_BYTES_DEFAULT + 12;
@@ -40,7 +40,7 @@ pub(crate) enum ValueKind {
     Replicas,
 }
 
-/// Names, kinds and defaults. The first seven have an effect. The others are only stored, because tools insist on them.
+/// Names, kinds and defaults. Those with a constant have an effect. The others are only stored, because tools insist on them.
 const KNOWN: [(&str, ValueKind, &str); 33] = [
     (CLEANUP_POLICY, List(&["compact", "delete"]), "delete"),
     (MESSAGE_BYTES, Int(0), "1048588"),
@@ -53,7 +53,7 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("compression.lz4.level", Int(1), "9"),
     ("compression.type", Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer"),
     ("compression.zstd.level", Int(i32::MIN), "3"),
-    ("delete.retention.ms", Long(0), "86400000"),
+    (TOMBSTONE_RETENTION, Long(0), "86400000"),
     ("file.delete.delay.ms", Long(0), "60000"),
     ("flush.messages", Long(1), "1"),
     ("flush.ms", Long(0), "0"),
@@ -62,18 +62,18 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("leader.replication.throttled.replicas", Replicas, ""),
     ("local.retention.bytes", Long(-2), "-2"),
     ("local.retention.ms", Long(-2), "-2"),
-    ("max.compaction.lag.ms", Long(1), NEVER),
-    ("min.cleanable.dirty.ratio", Ratio, "0.5"),
-    ("min.compaction.lag.ms", Long(0), "0"),
+    (LAG_MAX, Long(1), NEVER),
+    (DIRTY_RATIO, Ratio, "0.5"),
+    (LAG_MIN, Long(0), "0"),
     ("min.insync.replicas", Int(1), "1"),
     ("preallocate", Boolean, "false"),
     ("remote.log.copy.disable", Boolean, "false"),
     ("remote.log.delete.on.disable", Boolean, "false"),
     ("remote.storage.enable", Boolean, "false"),
-    ("segment.bytes", Int(1), "1073741824"),
+    (SEGMENT_BYTES, Int(1), "1073741824"),
     ("segment.index.bytes", Int(4), "10485760"),
     ("segment.jitter.ms", Long(0), "0"),
-    ("segment.ms", Long(1), "604800000"),
+    (SEGMENT_MS, Long(1), "604800000"),
     ("unclean.leader.election.enable", Boolean, "false"),
 ];
 
@@ -180,7 +180,16 @@ pub(crate) fn is_exempt_from_compact_rules(meta: &Meta, name: &Name) -> bool {
 }
 
 fn lacks_compact_rules(annotations: &Annotations) -> bool {
-    TypedSettings::of(annotations).compacts && !annotations.contains_key(COMPACT_RULES)
+    TypedSettings::of(annotations).compacts && !annotations.contains_key(COMPACTED)
+}
+
+/// The default has no annotation.
+pub(crate) fn set_partitioner(annotations: &mut Annotations, partitioner: Partitioner) {
+    if partitioner == Partitioner::default() {
+        annotations.remove(PARTITIONER);
+    } else {
+        annotations.insert(PARTITIONER.to_owned(), partitioner.to_string());
+    }
 }
 
 /// The settings that were given to a topic.
@@ -236,6 +245,11 @@ impl TopicSettings {
         Ok(settings.stored())
     }
 
+    /// Restores the defaults of all settings that Kafka has.
+    pub fn clear(&mut self) {
+        self.0.retain(|name, _| name.starts_with(OWN_PREFIX));
+    }
+
     /// The settings for which the HTTP API has no field of their own.
     pub fn others(self) -> Annotations {
         let mut others = self.stored().annotations;
@@ -276,7 +290,7 @@ impl TopicSettings {
         }
         self.0.insert(name.to_owned(), parsed);
         if name == CLEANUP_POLICY && lacks_compact_rules(&self.0) {
-            self.0.insert(COMPACT_RULES.to_owned(), "true".to_owned());
+            self.0.insert(COMPACTED.to_owned(), "true".to_owned());
         }
         Ok(())
     }

@@ -10,14 +10,14 @@ use hcube_broker::{Answer, Request};
 use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::settings::MESSAGE_BYTES;
+use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, MESSAGE_BYTES, PARTITIONER};
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
-use hcube_core::topic::Name;
+use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use super::broker::{BrokerClient, BrokerReply};
 use super::caller::TopicAccess;
 use super::error::{CONFLICT, may_be_stale_topic, needs_level, not_ready, unexpected_answer, unknown_topic};
-use super::topic_settings::TopicSettings;
+use super::topic_settings::{TopicSettings, set_partitioner};
 
 /// A topic after a change, which this peer has applied.
 #[derive(Debug)]
@@ -108,9 +108,11 @@ impl BrokerClient {
         name: &Name,
         settings: impl Into<NewTopic>,
     ) -> Result<ChangedTopic, Problem> {
-        let NewTopic { partitions, retention, owner, max_message_bytes, settings, .. } = settings.into();
+        let NewTopic { partitions, retention, owner, max_message_bytes, settings, partitioner, .. } =
+            settings.into();
         let mut stored = StoredSettings { retention: retention.into(), annotations: Annotations::new() };
         set_message_bytes(&mut stored.annotations, max_message_bytes);
+        set_partitioner(&mut stored.annotations, partitioner.unwrap_or_default());
         let given = || settings.iter().map(|(name, value)| (name, Some(value.as_str())));
         let stored = TopicSettings::change(stored, given())?;
         let changed = self.create_stored_topic(name, partitions, owner, stored).await?;
@@ -122,6 +124,13 @@ impl BrokerClient {
         if max_message_bytes.is_some_and(|wanted| wanted.get() != limit) {
             let detail = format!("topic {name} exists, and its messages may have {limit} bytes");
             return Err(Problem::new(Code::TopicExists, detail).with("max_message_bytes", limit));
+        }
+        let existing = meta.typed_settings(changed.topic.id).partitioner;
+        if partitioner.is_some_and(|wanted| wanted != existing) {
+            return Err(Problem::new(
+                Code::TopicExists,
+                format!("topic {name} exists with the partitioner {existing}"),
+            ));
         }
         let existing = meta.stored_settings(&changed.topic);
         let wanted = TopicSettings::new(TopicSettings::change(existing.clone(), given())?);
@@ -154,6 +163,7 @@ impl BrokerClient {
         let create = TopicAccess::Use(Verb::Create);
         let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
         let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(owner)? };
+        check_annotations(name, &annotations, meta.feature_level)?;
         let id = TopicId(rand::random());
         let topic = TopicInfo {
             id,
@@ -203,6 +213,7 @@ impl BrokerClient {
         loop {
             let (topic, before) = self.topic_with_settings(name, TopicAccess::Use(Verb::Create)).await?;
             let after = edit(&topic, before.clone())?;
+            check_annotations(name, &after.annotations, self.handle.meta().feature_level)?;
             let update = TopicUpdate { name: name.clone(), id: topic.id, partitions, before, after };
             let changed = if self.handle.meta().feature_level >= feature::TOPIC_UPDATES {
                 self.change_topic(Request::UpdateTopic(Box::new(update))).await
@@ -288,6 +299,10 @@ impl BrokerClient {
             if let Some(bytes) = patch.max_message_bytes {
                 set_message_bytes(&mut settings.annotations, bytes);
             }
+            patch
+                .partitioner
+                .into_iter()
+                .for_each(|partitioner| set_partitioner(&mut settings.annotations, partitioner));
             TopicSettings::change(
                 settings,
                 patch.settings.iter().map(|(name, value)| (name, value.as_deref())),
@@ -310,6 +325,18 @@ impl BrokerClient {
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;
         Ok(changed)
     }
+}
+
+/// Refuses what would lose the offsets of groups, or what older peers would ignore.
+fn check_annotations(name: &Name, annotations: &Annotations, level: u32) -> Result<(), Problem> {
+    if annotations.contains_key(COMPACTED) && name.as_str() == KAFKA_GROUPS {
+        let detail = format!("topic {name} cannot be compacted by key; it removes its old entries by itself");
+        return Err(Problem::invalid(detail).with("setting", CLEANUP_POLICY));
+    }
+    if annotations.contains_key(PARTITIONER) && level < feature::COMPACTION {
+        return Err(needs_level("a partitioner", feature::COMPACTION));
+    }
+    Ok(())
 }
 
 fn set_message_bytes(annotations: &mut Annotations, bytes: Option<MessageBytes>) {

@@ -50,7 +50,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::CheckAccess => Required::Identity,
         Op::DescribeSettings => Required::Inspection,
         Op::DescribeTopic | Op::MeasureTopic | Op::FindRoute => Required::AnyRight,
-        Op::Publish => Required::Publish,
+        Op::Publish | Op::DeleteKey => Required::Publish,
         Op::Pull
         | Op::ListGroups
         | Op::PutGroup
@@ -66,6 +66,8 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DescribeKafkaGroup
         | Op::ResetKafkaGroup
         | Op::StoreKafkaCommits
+        | Op::ListKeys
+        | Op::GetKey
         | Op::DeleteKafkaGroup => Required::Subscribe,
         Op::CreateTopic | Op::AlterTopic => Required::Create,
         Op::PurgeTopic | Op::DeleteTopic => Required::Delete,
@@ -211,6 +213,7 @@ fn request(
     let names = [
         ("{topic}", "shop.orders"),
         ("{group}", "g"),
+        ("{key}", "k"),
         ("{publisher}", "p"),
         ("{node_id}", "99"),
         ("{token}", "none"),

@@ -29,7 +29,10 @@ async fn every_endpoint_is_served_as_documented() {
     rows.retain(|endpoint| endpoint.port == Port::Client);
     // Deletions come last, and that of the topic after that of its group.
     let order = |endpoint: &Endpoint| {
-        let is_group = matches!(endpoint.operation, Operation::DeleteGroup | Operation::DeleteKafkaGroup);
+        let is_group = matches!(
+            endpoint.operation,
+            Operation::DeleteGroup | Operation::DeleteKafkaGroup | Operation::DeleteKey
+        );
         endpoint.method == Method::DELETE && !is_group
     };
     rows.sort_by_key(|endpoint| (endpoint.method == Method::DELETE, order(endpoint)));
@@ -38,10 +41,18 @@ async fn every_endpoint_is_served_as_documented() {
             // Only Kafka clients create these groups.
             crate::kafka::commit(&cube, "t", "g", 0).await;
         }
-        let path = endpoint.path.replace("{topic}", "t").replace("{group}", "g").replace("{publisher}", "p");
+        let path = endpoint
+            .path
+            .replace("{topic}", "t")
+            .replace("{group}", "g")
+            .replace("{publisher}", "p")
+            .replace("{key}", "k");
         let query = if endpoint.operation == Operation::CheckAccess { "?verb=publish&topic=t" } else { "" };
         let path = format!("{path}{query}");
         let mut request = cube.request(1, endpoint.method.clone(), &path).body(request_body(endpoint));
+        if endpoint.operation == Operation::Publish {
+            request = request.header("hcube-key", "k");
+        }
         if endpoint.operation == Operation::PublishStream {
             request = request.header("connection", "upgrade").header("upgrade", PROTOCOL);
         }

@@ -18,7 +18,6 @@ use crate::service::error::shutting_down;
 use crate::service::groups::GroupClient;
 use crate::service::groups::delivery::GroupDelivery;
 use crate::service::phase::closed;
-use crate::service::read_cache::ReadCache;
 use crate::service::reader::damaged;
 
 /// `POST /v1/topics/{topic}/groups/{group}/pull`
@@ -36,8 +35,15 @@ pub(in crate::http) async fn pull(context: &RequestContext<'_>, body: &[u8]) -> 
     let (request, acks) = &json::from_slice_or_default::<PullGroup>(body)?.check()?;
     let pull = |client: Arc<GroupClient>| async move {
         let pull = async {
-            let delivery = client.take(&context.service.groups, request, acks).await?;
-            respond(&client, &context.service.read_cache, delivery, format).await
+            let delivery = client
+                .take(
+                    (&context.service.groups, &context.service.read_cache),
+                    format == PullFormat::Json || context.accepts_holes(),
+                    request,
+                    acks,
+                )
+                .await?;
+            respond(&client, delivery, format).await
         };
         let mut phases = context.service.phases.clone();
         tokio::select! {
@@ -68,7 +74,6 @@ pub(in crate::http) async fn acknowledge(
 /// Encodes the delivered messages.
 async fn respond(
     client: &GroupClient,
-    cache: &ReadCache,
     delivery: GroupDelivery<'_>,
     format: PullFormat,
 ) -> Result<Response, Problem> {
@@ -83,7 +88,7 @@ async fn respond(
             response::json(StatusCode::OK, &body)
         }
         Some(mut leased) => {
-            let batches = leased.read(cache).await?;
+            let batches = std::mem::take(&mut leased.batches);
             let (lease, attempt) = (leased.lease(), leased.attempt());
             // Only the leased messages of each batch are decoded.
             let bytes = match lease.end - lease.first {

@@ -41,7 +41,7 @@ impl MergeItem for BatchFrame {
     }
 
     fn messages(&self) -> u64 {
-        self.batch.records_count().into()
+        self.batch.messages_count().into()
     }
 
     fn bytes(&self) -> u64 {

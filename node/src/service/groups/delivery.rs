@@ -10,6 +10,7 @@ use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, unknown_partition};
 use hcube_api::{Code, Problem};
 use hcube_broker::command::{DeliveryOutcome, GroupChange};
+use hcube_broker::holes::{DeliveryLimits, fit_lease};
 use hcube_broker::request::{LeasedRun, StartPosition, StoredBatch, Take};
 use hcube_core::ids::Vertex;
 use tokio::time::Instant;
@@ -25,6 +26,9 @@ const REASON_BYTES_MAX: usize = 200;
 
 /// Bytes of batches after which a delivery ends. Leases are limited by the size of the stored batches, which may be compressed.
 const DELIVERY_BYTES_MAX: usize = 16 << 20;
+
+/// Runs of consecutive offsets in one delivery from a compacted topic.
+const RUNS_MAX: usize = 250;
 
 /// How many pulls in a row take messages from one partition, on average. Their acknowledgements are in the same log entry.
 const PULLS_PER_PARTITION: u32 = 8;
@@ -56,6 +60,8 @@ pub(crate) struct LeasedMessages<'a> {
     client: &'a Arc<GroupClient>,
     partition: u16,
     run: LeasedRun,
+    /// The batches with the messages, once they are read.
+    pub batches: Vec<BatchFrame>,
     is_delivered: bool,
 }
 
@@ -70,17 +76,41 @@ impl LeasedMessages<'_> {
         self.run.failures.saturating_add(1)
     }
 
-    /// Reads the batches with these messages from any replica. If they are too large together, the last messages are released.
-    ///
-    /// # Errors
-    /// Those of a read.
-    pub async fn read(&mut self, cache: &ReadCache) -> Result<Vec<BatchFrame>, Problem> {
-        let batches = self.client.read(cache, self.partition, self.run).await?;
-        if let Some(end) = batches.last().map(BatchFrame::end).filter(|end| *end < self.run.end) {
-            self.release_from(end);
-            self.run.end = end;
+    /// Reads the batches with these messages from any replica. If they are too large together, the last messages are released. Returns
+    /// false if a compaction has removed all of them.
+    async fn read(&mut self, cache: &ReadCache, limits: DeliveryLimits) -> Result<bool, Problem> {
+        self.batches = self.client.read(cache, self.partition, self.run).await?;
+        let mut end = self.run.first;
+        let is_dense = self.batches.iter().all(|frame| {
+            frame.base_offset <= std::mem::replace(&mut end, frame.end()) && !frame.batch.is_sparse()
+        });
+        let end = self.batches.last().map_or(self.run.end, BatchFrame::end);
+        if is_dense && self.run.end - self.run.first <= limits.records {
+            if end < self.run.end {
+                self.release_from(end);
+                self.run.end = end;
+            }
+            return Ok(true);
         }
-        Ok(batches)
+        let fit = |limits| {
+            let offsets =
+                self.batches.iter().flat_map(BatchFrame::offsets).filter(|offset| *offset >= self.run.first);
+            fit_lease(&self.run, offsets, end, limits)
+        };
+        let mut fitted = fit(limits);
+        match self.client.consume(self.partition, std::mem::take(&mut fitted.changes), None).await {
+            // The state of the slot has no room for so many runs.
+            Err(problem) if problem.code == Code::LimitReached && limits.runs > 1 => {
+                fitted = fit(DeliveryLimits { runs: 1, ..limits });
+                self.client.consume(self.partition, fitted.changes, None).await?
+            }
+            consumed => consumed?,
+        };
+        let offsets = fitted.offsets;
+        (self.run.first, self.run.end) = (offsets.start, offsets.end);
+        self.batches.retain(|frame| frame.base_offset < offsets.end && frame.end() > offsets.start);
+        self.is_delivered = offsets.is_empty();
+        Ok(!offsets.is_empty())
     }
 
     /// Returns the messages from this offset on to the group.
@@ -165,8 +195,13 @@ impl GroupClient {
             let (leases, changes): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
             let consumed = self.consume(partition, changes, take).await?;
             let lost = consumed.lost.iter().filter_map(|at| leases.get(*at as usize).copied()).collect();
-            let leased =
-                consumed.run.map(|run| LeasedMessages { client: self, partition, run, is_delivered: false });
+            let leased = consumed.run.map(|run| LeasedMessages {
+                client: self,
+                partition,
+                run,
+                batches: Vec::new(),
+                is_delivered: false,
+            });
             let taken = take.map(|_| (leased, consumed.available));
             Ok::<Settled<'_>, Problem>(Settled { lost, taken, path: consumed.path })
         });
@@ -181,13 +216,15 @@ impl GroupClient {
         Ok(all)
     }
 
-    /// Stores outcomes, and leases messages of one partition. Waits for messages as long as the request allows.
+    /// Stores outcomes, and leases and reads messages of one partition. Waits for messages as long as the request allows. Without
+    /// `accepts_holes`, their offsets are consecutive.
     ///
     /// # Errors
     /// `unknown-partition`; `not-ready` if this peer is isolated; those of the leaders.
     pub async fn take(
         self: &Arc<Self>,
-        registry: &GroupRegistry,
+        (registry, cache): (&GroupRegistry, &ReadCache),
+        accepts_holes: bool,
         request: &PullGroup,
         acks: &GroupAcks,
     ) -> Result<GroupDelivery<'_>, Problem> {
@@ -226,8 +263,18 @@ impl GroupClient {
             path = settled.path;
             let Some((leased, available)) = settled.taken else { continue };
             availability.update(partition, available);
-            if leased.is_some() {
-                break leased;
+            let Some(mut leased) = leased else { continue };
+            let limits = DeliveryLimits {
+                records: request.max.into(),
+                runs: if accepts_holes { RUNS_MAX } else { 1 },
+            };
+            let end = leased.run.end;
+            let has_messages = leased.read(cache, limits).await?;
+            if !has_messages || leased.run.end < end {
+                availability.update(partition, true);
+            }
+            if has_messages {
+                break Some(leased);
             }
         };
         Ok(GroupDelivery { leased, lost, path })

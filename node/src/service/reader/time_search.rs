@@ -77,7 +77,7 @@ impl Search {
         }
         let from_ms = if let TimeTarget::From(from_ms) = self.target { from_ms } else { greatest_ms };
         let found = if has_leader_time {
-            Some((0, greatest_ms))
+            frame.batch.deltas().next().map(|delta| (delta, greatest_ms))
         } else {
             frame.batch.find_timestamp(leader_ms, from_ms)?
         };

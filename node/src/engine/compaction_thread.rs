@@ -1,0 +1,42 @@
+//! The thread that compacts by key. Nothing waits for it, so it yields the processor and the disk to all others.
+
+use std::sync::mpsc::Receiver;
+
+use hcube_broker::Event;
+use hcube_broker::compaction::CompactionStep;
+use hcube_log::disk::RealDisk;
+use hcube_storage::Storage;
+
+use super::io_throttle::IoThrottle;
+use crate::inbox::CoreSender;
+
+/// While the log is busy, a compaction may write this many times more than flushes.
+const WRITE_SHARE: u64 = 16;
+
+/// Executes steps until the core has ended.
+pub(super) fn run(
+    steps: &Receiver<CompactionStep>,
+    storage: &Storage<RealDisk>,
+    core: &CoreSender,
+    throttle: &IoThrottle,
+) {
+    // On Linux, this applies to the thread only.
+    #[cfg(target_os = "linux")]
+    let _optional = rustix::process::setpriority_process(None, 10);
+    for step in steps {
+        let mut budget = throttle.begin();
+        let result = storage.compact(&step, |bytes| {
+            budget.acquire(bytes / WRITE_SHARE);
+            !throttle.is_shut_down()
+        });
+        let (topic, partition) = step.partition;
+        match &result {
+            Ok(done) => {
+                tracing::debug!(%topic, partition, chunks = done.replaced.len(), "compaction step finished")
+            }
+            Err(_) if throttle.is_shut_down() => {}
+            Err(error) => tracing::warn!(%topic, partition, %error, "compaction failed"),
+        }
+        core.event(Event::Compacted(result));
+    }
+}

@@ -1,0 +1,70 @@
+//! How far topics are compacted, as their leaders report it.
+
+use futures_util::{StreamExt as _, stream};
+use hcube_api::Problem;
+use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction};
+use hcube_broker::{Answer, Request};
+use hcube_core::feature;
+use hcube_core::meta::{Meta, Topic};
+
+use super::broker::{BrokerClient, topic_ref};
+use super::error::unexpected_answer;
+
+/// Partitions that are described concurrently.
+const CONCURRENCY: usize = 32;
+
+/// `None` if the topic has never asked for compaction.
+pub(crate) fn mode(meta: &Meta, topic: &Topic) -> Option<CompactionMode> {
+    let settings = meta.typed_settings(topic.id);
+    match (settings.compacts, settings.may_have_holes) {
+        (true, true) => Some(CompactionMode::On),
+        (true, false) => Some(CompactionMode::Requested),
+        (false, true) => Some(CompactionMode::Off),
+        (false, false) => None,
+    }
+}
+
+impl BrokerClient {
+    /// Whether some offsets of a topic may have no message.
+    pub fn may_have_holes(&self, topic: &Topic) -> bool {
+        let meta = self.handle.meta();
+        meta.feature_level >= feature::COMPACTION && meta.may_have_holes(topic.id)
+    }
+
+    /// The compaction of a partition, with its messages from an offset on. Call it only if there are holes, or [may be](Self::may_have_holes).
+    ///
+    /// # Errors
+    /// Those of the leader.
+    pub async fn partition_compaction(
+        &self,
+        topic: &Topic,
+        partition: u16,
+        from: u64,
+    ) -> Result<PartitionCompaction, Problem> {
+        let answer = self
+            .request(Request::DescribeCompaction { topic: topic_ref(topic), partition, from })
+            .await?
+            .answer;
+        let Answer::Compaction { state, messages } = answer else { return Err(unexpected_answer(&answer)) };
+        let mut compaction = PartitionCompaction::default();
+        compaction.messages = messages;
+        compaction.compacted = state.marks.compacted;
+        compaction.horizon = state.decision.horizon.max(state.marks.dropped);
+        Ok(compaction)
+    }
+
+    /// The compaction of a topic, if it has ever asked for one. Partitions whose leader does not respond in time are unknown.
+    pub async fn topic_compaction(&self, topic: &Topic, timeout_ms: u32) -> Option<TopicCompaction> {
+        let mode = mode(&self.handle.meta(), topic)?;
+        let (broker, count) = (
+            &Self { timeout_ms, ..self.clone() },
+            if self.may_have_holes(topic) { topic.partitions } else { 0 },
+        );
+        let requests: Vec<_> =
+            (0..count).map(|partition| broker.partition_compaction(topic, partition, 0)).collect();
+        Some(TopicCompaction::new(
+            mode,
+            stream::iter(requests).buffered(CONCURRENCY).map(Result::ok).collect().await,
+        ))
+    }
+}
