@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod config;
 pub mod console;
 pub mod groups;
+pub mod keys;
 pub mod kube;
 pub mod list;
 pub mod local;
@@ -136,6 +137,11 @@ pub enum Command {
     /// Read messages, and with --follow also new ones as they are published
     #[command(alias = "sub", alias = "consume")]
     Subscribe(SubscribeArgs),
+    /// Print the current value of a key or of all keys, or watch them
+    Get(keys::GetArgs),
+    /// Delete keys, by publishing a null value for each
+    #[command(aliases = ["delete-key", "tombstone"])]
+    Unset(keys::UnsetArgs),
     /// Run a program for each message, as a consumer of a group
     Work(WorkArgs),
     /// Acknowledge single messages that a consumer group has delivered, or deliver them again

@@ -55,8 +55,8 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
         }
     }
     let mut backup = Backup { client, topics, kafka, files: BackupWriter::create(&directory)?, output };
-    let bar = output
-        .progress_bar(snapshots.iter().map(|snapshot| snapshot.details.topic.messages()).sum(), "messages");
+    let bar =
+        output.progress_bar(snapshots.iter().map(|snapshot| snapshot.details.messages()).sum(), "messages");
     let written = tokio::select! {
         written = backup.write(snapshots, &bar) => written,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
@@ -118,7 +118,9 @@ fn report_losses(Manifest { topics, messages, .. }: &Manifest, output: &Output) 
             topics.iter().filter(|topic| is_touched(topic)).map(|topic| topic.name.as_str()).collect();
         (!touched.is_empty()).then(|| some_names(&touched))
     };
-    if let Some(names) = names(|topic| topic.partitions.iter().any(|read| read.first_offset > 0)) {
+    if let Some(names) =
+        names(|topic| topic.may_have_holes || topic.partitions.iter().any(|read| read.first_offset > 0))
+    {
         output.info(format_args!(
             "not kept: the offsets of {names}, which begin at 0 after a restore; consumer groups follow"
         ));
@@ -190,8 +192,10 @@ impl Backup<'_> {
                 snapshot = take_snapshot(&self.client, &name).await?;
             };
             let Some(partitions) = partitions else { continue };
-            let Snapshot { details: TopicDetails { topic, max_message_bytes, settings, .. }, groups } =
-                snapshot;
+            let Snapshot {
+                details: TopicDetails { topic, max_message_bytes, settings, partitioner, compaction, .. },
+                groups,
+            } = snapshot;
             let TopicDescription { owner, retention, read_replicas, .. } = topic;
             written.push(TopicBackup {
                 kafka_groups: self.kafka.take(&name),
@@ -201,6 +205,8 @@ impl Backup<'_> {
                 retention,
                 max_message_bytes,
                 settings,
+                partitioner,
+                may_have_holes: compaction.is_some_and(|compaction| !compaction.partitions.is_empty()),
                 read_replicas,
                 partitions,
                 groups,

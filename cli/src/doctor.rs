@@ -14,6 +14,7 @@ mod endpoints;
 mod groups;
 mod machine;
 mod peers;
+mod topics;
 
 /// Result of a check.
 #[derive(Debug, Serialize)]
@@ -96,6 +97,7 @@ async fn check(connection: &Connection, findings: &mut Vec<Finding>) -> anyhow::
     // Without leaders, the groups cannot respond either.
     if findings.iter().all(|finding| finding.ok || finding.check != "slots") {
         findings.extend(groups::check(&client).await);
+        findings.extend(topics::check(&client).await);
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ mod k8s;
 #[cfg(not(feature = "kubernetes"))]
 #[path = "k8s_absent.rs"]
 mod k8s;
+mod keys;
 mod leaderless;
 mod local;
 mod manual;
@@ -223,6 +224,8 @@ async fn run_command(
         Command::Ack(args) => ack::run(args, &client()?, output).await,
         Command::Publisher(command) => publisher::run(command, &client()?, output).await,
         Command::Group(command) => group::run(command, &client()?, output).await,
+        Command::Get(args) => keys::get(args, &connection.patient_client()?, output).await,
+        Command::Unset(args) => keys::unset(args, &client()?, output).await,
         Command::Backup(args) => backup::run(args, connection, output).await,
         Command::Restore(args) => backup::restore::run(args, connection, output).await,
         Command::Replica(command) => replica::run(command, &client()?, output).await,

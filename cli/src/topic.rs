@@ -5,14 +5,15 @@ use std::cmp::Ordering;
 use hcube_api::Code;
 use hcube_api::messages::Start;
 use hcube_api::topics::{
-    CreateTopic, NewTopic, PatchRetention, PatchTopic, PurgeTopic, RetentionPolicy, TopicDescription,
-    TopicDetails, TopicPatch, TopicSummary,
+    CompactionMode, CreateTopic, NewTopic, PatchRetention, PatchTopic, PurgeTopic, RetentionPolicy,
+    TopicDescription, TopicDetails, TopicPatch, TopicSummary,
 };
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table, grouped, message_count};
 use hcube_cli_common::units::Bound;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
+use hcube_core::meta::settings::CLEANUP_POLICY;
 use hcube_core::topic::Name;
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -33,6 +34,8 @@ struct ListedTopic {
     summary: TopicSummary,
     /// Number of stored messages; null if a partition has no leader.
     messages: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    compacted: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -59,6 +62,8 @@ pub async fn run(
             retention_bytes,
             max_message_bytes,
             config,
+            compact,
+            partitioner,
         } => {
             let retention = RetentionPolicy {
                 age_ms: retention_age.and_then(Bound::to_option),
@@ -67,7 +72,8 @@ pub async fn run(
             let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
             let mut new = NewTopic::from(settings.clone());
             new.max_message_bytes = max_message_bytes;
-            new.settings = config.into_iter().collect();
+            new.settings = compact.then(|| compact_policy(retention)).into_iter().chain(config).collect();
+            new.partitioner = partitioner;
             let created = match client.create_topic_with(&topic, &new).await {
                 Err(error) if error.code() == Some(Code::TopicExists) => {
                     let existing = client.describe_topic(&topic).await?;
@@ -87,7 +93,7 @@ pub async fn run(
             if output.is_json() {
                 let mut details = TopicDetails::from(created.topic);
                 details.max_message_bytes = max_message_bytes;
-                if !new.settings.is_empty() {
+                if !new.settings.is_empty() || partitioner.is_some() {
                     details = client.topic_details(&topic).await?;
                 }
                 return output.json(&details);
@@ -116,6 +122,8 @@ pub async fn run(
             max_message_bytes,
             config,
             delete_config,
+            compact,
+            partitioner,
             partitions,
             read_replicas,
             wait,
@@ -127,12 +135,24 @@ pub async fn run(
             };
             let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
             patch.max_message_bytes = max_message_bytes.map(Some);
+            patch.partitioner = partitioner;
+            if compact {
+                let (name, policy) =
+                    compact_policy(retention.apply(client.describe_topic(&topic).await?.retention));
+                patch.settings.insert(name, Some(policy));
+            }
             patch.settings.extend(delete_config.into_iter().map(|name| (name, None)));
             patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
             if patch != TopicPatch::default() {
                 let altered = client.alter_topic_with(&topic, &patch).await?;
                 let settings = settings_text(altered.topic.partitions.len(), altered.topic.retention);
                 output.info(format_args!("{topic}: {settings}{}", others_text(&altered)));
+                if (partitions.is_some() || partitioner.is_some())
+                    && altered.compaction.is_some()
+                    && altered.messages() != Some(0)
+                {
+                    output.info("keys that move to another partition keep their old value in the former one, where no compaction removes it");
+                }
             }
             if let Some(count) = read_replicas {
                 let administration = Administration::find(&admin, connection, forward).await?;
@@ -154,12 +174,17 @@ pub async fn run(
             let start = |topic: &TopicDescription| {
                 topic.partitions.iter().filter_map(|partition| partition.start_offset).sum::<u64>()
             };
-            let start_before = start(&client.describe_topic(&topic).await?);
+            let stored = client.topic_details(&topic).await?;
             if let Some(time) = time {
                 output.info(format_args!("{topic}: deleting the messages before {time}"));
             }
             let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
-            let deleted = start(&purged).saturating_sub(start_before);
+            let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
+            if let Some(before) = stored.compaction.as_ref().and(stored.messages()) {
+                deleted = before
+                    .saturating_sub(client.topic_details(&topic).await?.messages().unwrap_or(0))
+                    .min(deleted);
+            }
             output.info(format_args!("{topic}: deleted {}", message_count(deleted)));
             output.document(&purged, describe)
         }
@@ -205,7 +230,29 @@ fn difference(existing: &TopicDescription, requested: &CreateTopic) -> String {
 fn others_text(details: &TopicDetails) -> String {
     let size =
         details.max_message_bytes.map(|bytes| format!(", messages up to {} bytes", grouped(bytes.into())));
-    size.into_iter().chain(details.settings.iter().map(|(name, value)| format!(", {name}={value}"))).collect()
+    let partitioner = details.partitioner.map(|partitioner| format!(", partitioner {partitioner}"));
+    let settings = details.settings.iter().map(|(name, value)| format!(", {name}={value}"));
+    let compaction =
+        details.compaction.as_ref().map(|compaction| match (compaction.mode, details.messages()) {
+            (CompactionMode::Requested, _) => {
+                format!("; not compacted until `hcube topic alter {} --compact`", details.topic.name)
+            }
+            (CompactionMode::On, Some(messages)) => {
+                format!("; compacted by key, {}", message_count(messages))
+            }
+            (_, messages) => {
+                messages.map(|messages| format!("; {}", message_count(messages))).unwrap_or_default()
+            }
+        });
+    size.into_iter().chain(partitioner).chain(settings).chain(compaction).collect()
+}
+
+/// The setting that compacts a topic, and keeps its retention in effect.
+fn compact_policy(retention: RetentionPolicy) -> (String, String) {
+    (
+        CLEANUP_POLICY.to_owned(),
+        if retention == RetentionPolicy::default() { "compact" } else { "compact,delete" }.to_owned(),
+    )
 }
 
 fn settings_text(partitions: usize, retention: RetentionPolicy) -> String {
@@ -215,11 +262,16 @@ fn settings_text(partitions: usize, retention: RetentionPolicy) -> String {
 
 /// Lists all topics with their numbers of messages.
 async fn count_messages(client: &Client) -> anyhow::Result<ListedTopics> {
-    let count = |summary: TopicSummary| {
-        let messages = summary.messages();
-        ListedTopic { summary: TopicSummary { offsets: Vec::new(), ..summary }, messages }
+    let overview = client.topic_overview(true).await?;
+    let count = |summary: &TopicSummary| ListedTopic {
+        summary: TopicSummary { offsets: Vec::new(), ..summary.clone() },
+        messages: overview.messages(summary),
+        compacted: overview
+            .compaction
+            .get(&summary.name)
+            .is_some_and(|compaction| compaction.mode == CompactionMode::On),
     };
-    Ok(ListedTopics { topics: client.list_topics_with_offsets().await?.into_iter().map(count).collect() })
+    Ok(ListedTopics { topics: overview.list.topics.iter().map(count).collect() })
 }
 
 /// Changes the number of read-only replicas.
@@ -266,12 +318,12 @@ fn describe(topic: &TopicDescription) -> Table {
 
 fn list(list: &ListedTopics) -> Table {
     let mut table = Table::new(["topic", "partitions", "messages", "retention"]);
-    for ListedTopic { summary, messages } in &list.topics {
+    for ListedTopic { summary, messages, compacted } in &list.topics {
         table.row([
             summary.name.to_string(),
             summary.partitions.to_string(),
             messages.map_or_else(|| "-".to_owned(), grouped),
-            retention_text(summary.retention),
+            retention_text(summary.retention) + if *compacted { ", compacted" } else { "" },
         ]);
     }
     table

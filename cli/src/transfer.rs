@@ -11,19 +11,12 @@ use std::collections::BTreeMap;
 use hcube_api::topics::{NewTopic, Partitions, RetentionPolicy};
 use serde::{Deserialize, Serialize};
 
-/// The messages of a partition that were read. Their offsets have no gaps.
+/// The messages of a partition that were read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadPartition {
     pub partition: u16,
     pub first_offset: u64,
     pub messages: u64,
-}
-
-impl ReadPartition {
-    /// The offset of the same message in a topic that has only these, from offset 0 on.
-    pub fn translate(&self, offset: u64) -> u64 {
-        offset.saturating_sub(self.first_offset).min(self.messages)
-    }
 }
 
 /// The settings for a topic like another one, without the size limit.

@@ -60,6 +60,8 @@ pub enum TopicChange {
     Alter(Name, PatchTopic),
     /// Sets the size limit of messages.
     SetMessageBytes(Name, MessageBytes),
+    /// Changes the compaction or the partitioner.
+    SetKeys(Name, Box<hcube_api::topics::TopicPatch>),
     /// Deletes the topic and its messages.
     Delete(Name),
     SetReadReplicas(Name, ClusterId, u8),

@@ -11,7 +11,7 @@ use super::position::parse_position;
 /// Commands, what users of other tools write after them, and the tip. `*` is any command. The first match wins.
 const TIPS: &[(&str, &str, &str)] = &[
     // Commands of kubectl begin with a verb.
-    ("hcube", "get list ls", "use `hcube topic list`, `hcube group list` or `hcube cluster status`"),
+    ("hcube", "list ls", "use `hcube topic list`, `hcube group list` or `hcube cluster status`"),
     ("hcube", "create add new", "use `hcube topic create TOPIC`"),
     ("hcube", "describe show", "use `hcube topic describe TOPIC`"),
     (
@@ -20,7 +20,9 @@ const TIPS: &[(&str, &str, &str)] = &[
         "for a topic, use `hcube topic alter TOPIC`; for hcube itself, see \"Upgrade\" in docs/servers.md or docs/kubernetes.md",
     ),
     ("hcube", "alter edit set", "use `hcube topic alter TOPIC`"),
-    ("hcube", "delete del remove rm", "use `hcube topic delete TOPIC`"),
+    ("hcube", "delete del remove rm", "use `hcube topic delete TOPIC`, or `hcube unset TOPIC KEY`"),
+    ("hcube", "put", "use `hcube publish TOPIC VALUE --key KEY`"),
+    ("hcube", "keys key kv table", "use `hcube get TOPIC`"),
     ("hcube", "copy cp mirror", "use `hcube topic copy FROM TO`"),
     ("hcube", "purge truncate trim", "use `hcube topic purge TOPIC`"),
     // Commands of other message brokers.

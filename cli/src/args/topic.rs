@@ -1,7 +1,7 @@
 //! Arguments of `hcube topic`.
 
 use clap::{Args, Subcommand};
-use hcube_api::topics::{MessageBytes, Partitions};
+use hcube_api::topics::{MessageBytes, Partitioner, Partitions};
 use hcube_cli_common::units::{self, Bound};
 use hcube_core::access::TopicPattern;
 use hcube_core::topic::Name;
@@ -40,6 +40,12 @@ pub enum TopicCommand {
         /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
         #[arg(short, long, aliases = ["topic-config", "set"], value_name = "NAME=VALUE", value_parser = parse_setting)]
         config: Vec<(String, String)>,
+        /// Keep only the latest message of each key; the same as --config cleanup.policy=compact
+        #[arg(long, aliases = ["compacted", "compaction"])]
+        compact: bool,
+        /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama) [default: xxh3]
+        #[arg(long, value_name = "NAME")]
+        partitioner: Option<Partitioner>,
     },
     /// List all topics with their number of messages
     #[command(visible_alias = "ls")]
@@ -85,6 +91,12 @@ pub enum TopicCommand {
         /// Restore the default of such a setting; may be repeated
         #[arg(long, aliases = ["delete", "unset"], value_name = "NAME", value_delimiter = ',', group = "change")]
         delete_config: Vec<String>,
+        /// Keep only the latest message of each key; the same as --config cleanup.policy=compact
+        #[arg(long, aliases = ["compacted", "compaction"], group = "change")]
+        compact: bool,
+        /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama)
+        #[arg(long, value_name = "NAME", group = "change")]
+        partitioner: Option<Partitioner>,
         /// New number of partitions, higher than before; many keys are assigned to another partition from then on
         #[arg(short, long, value_name = "P", value_parser = parse_partitions, group = "change")]
         partitions: Option<Partitions>,

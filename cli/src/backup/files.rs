@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use hcube_api::access::Sha256Hex;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupCommits;
-use hcube_api::topics::{MessageBytes, RetentionPolicy};
+use hcube_api::topics::{MessageBytes, Partitioner, RetentionPolicy};
 use hcube_cli_common::output::{grouped, message_count};
 use hcube_client::Name;
 use hcube_core::text;
@@ -29,6 +29,8 @@ const CHECKSUMS: &str = "SHA256SUMS";
 const TOPICS: &str = "topics";
 /// Version of the format. Newer fields are optional, so it only changes if older commands would restore wrong data.
 const FORMAT: u32 = 1;
+/// With compacted topics, whose groups older commands would move to the wrong message.
+const FORMAT_WITH_HOLES: u32 = 2;
 
 /// Content of `manifest.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +46,8 @@ pub struct Manifest {
 impl Manifest {
     pub fn new(time: String, topics: Vec<TopicBackup>) -> Self {
         let messages = topics.iter().map(TopicBackup::messages).sum();
-        Self { format: FORMAT, hcube_version: env!("CARGO_PKG_VERSION").to_owned(), time, messages, topics }
+        let format = if topics.iter().any(|topic| topic.may_have_holes) { FORMAT_WITH_HOLES } else { FORMAT };
+        Self { format, hcube_version: env!("CARGO_PKG_VERSION").to_owned(), time, messages, topics }
     }
 }
 
@@ -61,6 +64,11 @@ pub struct TopicBackup {
     /// Under the names that they have in Kafka.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioner: Option<Partitioner>,
+    /// Whether the topic is compacted, or was.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_holes: bool,
     pub read_replicas: u8,
     pub partitions: Vec<ReadPartition>,
     pub groups: Vec<GroupDescription>,
@@ -198,7 +206,7 @@ impl BackupReader {
         let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let manifest: Manifest = serde_json::from_slice(&text::decode(&text))
             .with_context(|| format!("{} is damaged or has another format", path.display()))?;
-        if manifest.format > FORMAT {
+        if manifest.format > FORMAT_WITH_HOLES {
             let version = &manifest.hcube_version;
             bail!("{shown} was made by hcube {version} in a newer format; restore it with that version");
         }
@@ -319,6 +327,8 @@ mod tests {
             max_message_bytes: None,
             settings: BTreeMap::new(),
             kafka_groups: Vec::new(),
+            partitioner: None,
+            may_have_holes: false,
             read_replicas: 0,
             partitions,
             groups: Vec::new(),

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::topics::TopicDetails;
+use hcube_api::topics::{CompactionMode, TopicDetails, TopicPatch};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table, grouped, message_count, one_line};
 use hcube_cli_common::signals;
 use hcube_client::{Client, Message};
 use hcube_core::access::TopicPattern;
+use hcube_core::meta::TypedSettings;
+use hcube_core::meta::settings::CLEANUP_POLICY;
 use indicatif::ProgressBar;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -19,7 +21,7 @@ use tokio::task::{consume_budget, yield_now};
 use super::content_text;
 use super::files::{BackupReader, Manifest, TopicBackup};
 use crate::args::RestoreArgs;
-use crate::transfer::groups::{GroupTarget, KafkaGroups, some_names};
+use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, some_names};
 use crate::transfer::message::ExactMessage;
 use crate::transfer::new_topic;
 use crate::transfer::snapshot::{self, SnapshotReader};
@@ -170,6 +172,13 @@ impl Restore<'_> {
         if !is_beginning {
             return other();
         }
+        let is_complete = stored.values().sum::<u64>() == topic.messages();
+        if is_complete && details.compaction.as_ref().is_some_and(|it| it.mode == CompactionMode::On) {
+            // The last step of a restore has started the compaction, so the messages cannot be compared.
+            return self.ends_alike(topic, details).await.map(|is_alike| {
+                if is_alike { Ok(stored) } else { Err("has messages of its own".to_owned()) }
+            });
+        }
         let mut digests = Digests::default();
         let mut messages = SnapshotReader::new(&self.client, details);
         loop {
@@ -196,6 +205,21 @@ impl Restore<'_> {
         if digests.finish() == expected.finish() { Ok(Ok(stored)) } else { other() }
     }
 
+    /// Whether each partition ends with the same message as in the backup. No compaction removes that one.
+    async fn ends_alike(&self, topic: &TopicBackup, existing: &TopicDetails) -> anyhow::Result<bool> {
+        let mut last = BTreeMap::new();
+        for message in self.backup.messages(topic)? {
+            let message = message?;
+            last.insert(message.partition, message.record);
+        }
+        let mut stored = SnapshotReader::new(&self.client, existing);
+        let mut found = BTreeMap::new();
+        while let chunk @ [_, ..] = &stored.next_chunk().await?[..] {
+            found.extend(chunk.iter().map(|message| (message.partition, message.record.clone())));
+        }
+        Ok(found == last)
+    }
+
     /// Returns the groups of Kafka clients that are not restored, because their consumers are running.
     async fn restore(
         &self,
@@ -204,12 +228,14 @@ impl Restore<'_> {
         existing: &mut KafkaGroups,
         bar: &ProgressBar,
     ) -> anyhow::Result<Vec<String>> {
-        self.create(topic).await?;
+        let is_ours = self.create(topic).await?;
+        let mut positions = Positions::new(&topic.groups, &topic.kafka_groups);
         let mut writer = TopicWriter::new(&self.client, &topic.name, topic.max_message_bytes).await?;
         let present = self.client.describe_topic(&topic.name).await?.retention.bytes;
         writer.protect_from_retention(present.and(topic.retention.bytes).or(present));
         for message in self.backup.messages(topic)? {
             let message = message?;
+            positions.count(message.partition, message.offset);
             if take(&mut restored, message.partition) {
                 writer.skip(message.partition, &message.record);
             } else {
@@ -228,12 +254,8 @@ impl Restore<'_> {
                 message_count(more)
             ));
         }
-        let target = GroupTarget {
-            client: &self.client,
-            topic: &stored,
-            source: &topic.partitions,
-            output: self.output,
-        };
+        let target =
+            GroupTarget { client: &self.client, topic: &stored, source: &positions, output: self.output };
         for group in &topic.groups {
             target.store(group).await?;
         }
@@ -243,12 +265,26 @@ impl Restore<'_> {
                 "{name} had read replicas; to add them, use `hcube topic alter {name} --read-replicas {count}`"
             ));
         }
-        target.store_kafka(&topic.kafka_groups, &existing.take(&topic.name)).await
+        let running = target.store_kafka(&topic.kafka_groups, &existing.take(&topic.name)).await?;
+        let mut patch = TopicPatch::default();
+        patch.settings = topic
+            .settings
+            .iter()
+            .filter(|(name, _)| is_late(topic, name))
+            .map(|(name, value)| (name.clone(), Some(value.clone())))
+            .collect();
+        if is_ours && !patch.settings.is_empty() {
+            self.client.alter_topic_with(&topic.name, &patch).await?;
+        }
+        Ok(running)
     }
 
-    async fn create(&self, topic: &TopicBackup) -> anyhow::Result<()> {
+    /// Returns false if the topic exists with other settings.
+    async fn create(&self, topic: &TopicBackup) -> anyhow::Result<bool> {
         let name = &topic.name;
         let mut settings = new_topic(topic.partitions.len(), topic.retention, &topic.settings)?;
+        settings.settings.retain(|name, _| !is_late(topic, name));
+        settings.partitioner = topic.partitioner;
         settings.owner.clone_from(&topic.owner);
         let mut created = self.client.create_topic_with(name, &settings).await;
         if created.as_ref().is_err_and(|error| error.code() == Some(Code::Forbidden))
@@ -261,11 +297,18 @@ impl Restore<'_> {
         match created {
             Err(error) if error.code() == Some(Code::TopicExists) => {
                 self.output.info(format_args!("{name} keeps its present settings"));
+                Ok(false)
             }
-            created => drop(created?),
+            created => Ok(created.map(|_| true)?),
         }
-        Ok(())
     }
+}
+
+/// Whether a setting is restored after the messages. Until then, an interrupted restore can compare them. Without `compact`, a retention
+/// that had no effect would have one.
+fn is_late(topic: &TopicBackup, setting: &str) -> bool {
+    TypedSettings::of(&topic.settings).compacts
+        && (setting == CLEANUP_POLICY || setting.starts_with("retention."))
 }
 
 /// Counts a message of the partition down. Returns false if none is left.

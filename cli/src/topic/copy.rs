@@ -2,17 +2,17 @@
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::topics::{TopicDescription, TopicDetails};
+use hcube_api::topics::TopicDetails;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
 use hcube_cli_common::signals;
 use hcube_client::Client;
-use hcube_core::topic::{Name, partition_of};
+use hcube_core::topic::Name;
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::topic::CopyArgs;
-use crate::transfer::groups::{GroupTarget, KafkaGroups, report_dead, some_names};
+use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
 use crate::transfer::message::ExactMessage;
 use crate::transfer::new_topic;
 use crate::transfer::snapshot::{self, SnapshotReader};
@@ -33,8 +33,10 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     let client = connection.patient_client()?;
     let mut reader = SnapshotReader::new(&client, &source);
     let first = reader.next_chunk().await?;
-    let target = open_target(&client, &source, to, output).await?;
-    let stored = target.messages();
+    let details = open_target(&client, &source, to, output).await?;
+    let target = &details.topic;
+    let mut positions = Positions::new(&groups, &kafka_groups);
+    let stored = details.messages();
     if stored != Some(0) && !append {
         let stored = stored.map_or_else(|| "messages".to_owned(), message_count);
         bail!(
@@ -45,9 +47,9 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     // Another limit than that of the source is meant to be kept.
     let retention_bytes = source.topic.retention.bytes.filter(|bytes| target.retention.bytes == Some(*bytes));
     let is_aligned = source.topic.partitions.len() == target.partitions.len();
-    let bar = output.progress_bar(source.topic.messages(), "messages");
+    let bar = output.progress_bar(source.messages(), "messages");
     let copied = tokio::select! {
-        copied = copy(&client, (&mut reader, first), (&target, retention_bytes), is_aligned, (&bar, output)) => copied,
+        copied = copy(&client, (&mut reader, first, &mut positions), (&details, retention_bytes), is_aligned, (&bar, output)) => copied,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     // Finishing moves the bar to its end.
@@ -61,7 +63,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         output.info("not kept, because the peers have an earlier version: the times and the settings of Kafka clients");
     }
     if is_aligned && target.partitions.iter().all(|partition| partition.high_watermark == Some(0)) {
-        let target = GroupTarget { client: &client, topic: &target, source: &reader.partitions(), output };
+        let target = GroupTarget { client: &client, topic: target, source: &positions, output };
         for group in &groups {
             target.store(group).await?;
         }
@@ -90,26 +92,27 @@ async fn open_target(
     source: &TopicDetails,
     to: &Name,
     output: &Output,
-) -> anyhow::Result<TopicDescription> {
+) -> anyhow::Result<TopicDetails> {
     match client.describe_topic(to).await {
         Err(error) if error.code() == Some(Code::UnknownTopic) => {
             let mut settings =
                 new_topic(source.topic.partitions.len(), source.topic.retention, &source.settings)?;
             settings.max_message_bytes = source.max_message_bytes;
+            settings.partitioner = source.partitioner;
             client.create_topic_with(to, &settings).await?;
             output.info(format_args!("{to} created"));
         }
         known => drop(known?),
     }
     // The response to the creation may come before the leaders are known.
-    Ok(snapshot::details(client, to).await?.topic)
+    snapshot::details(client, to).await
 }
 
 /// Copies `messages`, and then the rest of the reader.
 async fn copy(
     client: &Client,
-    (reader, mut messages): (&mut SnapshotReader, Vec<ExactMessage>),
-    (target, retention_bytes): (&TopicDescription, Option<u64>),
+    (reader, mut messages, positions): (&mut SnapshotReader, Vec<ExactMessage>, &mut Positions),
+    (TopicDetails { topic: target, partitioner, .. }, retention_bytes): (&TopicDetails, Option<u64>),
     is_aligned: bool,
     (bar, output): (&ProgressBar, &Output),
 ) -> anyhow::Result<()> {
@@ -118,9 +121,10 @@ async fn copy(
     writer.protect_from_retention(retention_bytes);
     while !messages.is_empty() {
         for ExactMessage { partition, offset, record, .. } in messages {
+            positions.count(partition, offset);
             let partition = match &record.key {
                 _ if is_aligned => partition,
-                Some(key) => partition_of(key, partitions),
+                Some(key) => partitioner.unwrap_or_default().partition(key, partitions),
                 None => u16::try_from((u64::from(partition) + offset) % u64::from(partitions))?,
             };
             writer.add(partition, record).await?;

@@ -12,8 +12,6 @@ use hcube_api::topics::TopicDescription;
 use hcube_cli_common::output::{Output, message_count, one_line};
 use hcube_client::{Client, Error, Name};
 
-use super::ReadPartition;
-
 /// Groups of Kafka clients that are stored concurrently.
 const CONCURRENCY: usize = 32;
 /// Names in a message at most.
@@ -75,12 +73,42 @@ pub fn some_names(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// Finds the positions of groups in a topic that receives the messages of theirs, from offset 0 on. Compacted topics have holes, so the
+/// messages are counted.
+#[derive(Debug, Default)]
+pub struct Positions {
+    /// For each partition and position, the number of messages between the position before it and this one.
+    counts: BTreeMap<(u16, u64), u64>,
+}
+
+impl Positions {
+    pub fn new(groups: &[GroupDescription], kafka_groups: &[KafkaGroupCommits]) -> Self {
+        let own = groups.iter().flat_map(|group| &group.partitions).map(|at| (at.partition, at.position));
+        let kafka = kafka_groups
+            .iter()
+            .flat_map(|group| &group.commits)
+            .filter_map(|at| Some((at.partition, at.offset.try_into().ok()?)));
+        Self { counts: own.chain(kafka).map(|position| (position, 0)).collect() }
+    }
+
+    /// Call it for each message.
+    pub fn count(&mut self, partition: u16, offset: u64) {
+        self.counts
+            .range_mut((partition, offset + 1)..=(partition, u64::MAX))
+            .take(1)
+            .for_each(|(_, count)| *count += 1);
+    }
+
+    fn translate(&self, partition: u16, position: u64) -> u64 {
+        self.counts.range((partition, 0)..=(partition, position)).map(|(_, count)| count).sum()
+    }
+}
+
 /// A topic that has received the messages of another one, from offset 0 on. Groups that exist there only move forward.
 pub struct GroupTarget<'t> {
     pub client: &'t Client,
     pub topic: &'t TopicDescription,
-    /// What was read of the other topic.
-    pub source: &'t [ReadPartition],
+    pub source: &'t Positions,
     pub output: &'t Output,
 }
 
@@ -156,17 +184,13 @@ impl GroupTarget<'_> {
 }
 
 /// The positions of a group in the new topic.
-fn positions(source: &[ReadPartition], group: &GroupDescription) -> BTreeMap<u16, u64> {
-    let position = |read: &ReadPartition| {
-        let before = group.partitions.iter().find(|at| at.partition == read.partition);
-        (read.partition, read.translate(before.map_or(0, |at| at.position)))
-    };
-    source.iter().map(position).collect()
+fn positions(source: &Positions, group: &GroupDescription) -> BTreeMap<u16, u64> {
+    group.partitions.iter().map(|at| (at.partition, source.translate(at.partition, at.position))).collect()
 }
 
 /// The commits that move a group forward in the new topic, and whether it is ahead in any partition.
 fn missing_commits(
-    source: &[ReadPartition],
+    source: &Positions,
     group: &KafkaGroupCommits,
     existing: &[KafkaCommit],
 ) -> (Vec<KafkaCommit>, bool) {
@@ -174,9 +198,8 @@ fn missing_commits(
         existing.iter().map(|commit| (commit.partition, commit.offset)).collect();
     let (mut missing, mut is_ahead) = (Vec::new(), false);
     for commit in &group.commits {
-        let Some(read) = source.get(usize::from(commit.partition)) else { continue };
-        let offset =
-            u64::try_from(commit.offset).map_or(commit.offset, |offset| read.translate(offset).cast_signed());
+        let offset = u64::try_from(commit.offset)
+            .map_or(commit.offset, |offset| source.translate(commit.partition, offset).cast_signed());
         match existing.get(&commit.partition) {
             Some(present) if *present >= offset => is_ahead |= *present > offset,
             _ => missing.push(KafkaCommit { offset, ..commit.clone() }),
@@ -191,10 +214,13 @@ mod tests {
 
     use super::*;
 
-    fn source() -> Vec<ReadPartition> {
-        let read = (0..).zip([(100, 10), (100, 10), (100, 10), (0, 0)]);
-        read.map(|(partition, (first_offset, messages))| ReadPartition { partition, first_offset, messages })
-            .collect()
+    /// Three partitions have the offsets 100 to 110, without 101.
+    fn source(groups: &[GroupDescription], kafka_groups: &[KafkaGroupCommits]) -> Positions {
+        let mut positions = Positions::new(groups, kafka_groups);
+        for partition in 0..3 {
+            (100..111).filter(|offset| *offset != 101).for_each(|offset| positions.count(partition, offset));
+        }
+        positions
     }
 
     #[test]
@@ -202,7 +228,7 @@ mod tests {
         // Retention deleted the message at the second position. The third group has finished everything.
         let mut group = crate::group::tests::group(GroupLag::default());
         group.partitions = (0..)
-            .zip([103, 40, 110, 0])
+            .zip([104, 40, 111, 0])
             .map(|(partition, position)| GroupPartition {
                 partition,
                 position,
@@ -210,7 +236,10 @@ mod tests {
                 lag: GroupLag::default(),
             })
             .collect();
-        assert_eq!(positions(&source(), &group).into_values().collect::<Vec<_>>(), [3, 0, 10, 0]);
+        assert_eq!(
+            positions(&source(std::slice::from_ref(&group), &[]), &group).into_values().collect::<Vec<_>>(),
+            [3, 0, 10, 0]
+        );
     }
 
     #[test]
@@ -218,11 +247,14 @@ mod tests {
         let commit = |(partition, offset)| KafkaCommit { partition, offset, metadata: "text".into() };
         let group = KafkaGroupCommits {
             name: "g".into(),
-            commits: (0..).zip([103, 40, 999, -2]).map(commit).collect(),
+            commits: (0..).zip([104, 40, 999, -2]).map(commit).collect(),
         };
         let all = (0..).zip([3, 0, 10, -2]).map(commit).collect();
-        assert_eq!(missing_commits(&source(), &group, &[]), (all, false));
+        assert_eq!(missing_commits(&source(&[], std::slice::from_ref(&group)), &group, &[]), (all, false));
         let existing = [(0, 2), (1, 4), (2, 10), (3, -2)].map(commit);
-        assert_eq!(missing_commits(&source(), &group, &existing), (vec![commit((0, 3))], true));
+        assert_eq!(
+            missing_commits(&source(&[], std::slice::from_ref(&group)), &group, &existing),
+            (vec![commit((0, 3))], true)
+        );
     }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
+use hcube_api::cursor::Cursor;
+use hcube_api::headers::HighWatermarks;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::TopicDetails;
@@ -22,7 +24,14 @@ pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetai
     let deadline = Instant::now() + LEADER_TIMEOUT;
     loop {
         let details = client.topic_details(topic).await?;
-        let leaderless = details.topic.partitions.iter().find(|partition| partition.messages().is_none());
+        let is_unknown = |number: u16| {
+            details
+                .compaction
+                .as_ref()
+                .is_some_and(|it| it.partitions.get(usize::from(number)) == Some(&None))
+        };
+        let leaderless =
+            details.topic.partitions.iter().find(|it| it.messages().is_none() || is_unknown(it.partition));
         let Some(partition) = leaderless else { return Ok(details) };
         if Instant::now() >= deadline {
             let number = partition.partition;
@@ -34,41 +43,57 @@ pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetai
 
 /// Messages were deleted before they were read.
 #[derive(Debug, thiserror::Error)]
-#[error("retention deletes messages faster than they are read")]
-pub struct Overtaken;
+pub enum Overtaken {
+    #[error("retention deletes messages faster than they are read")]
+    Retention,
+    #[error(
+        "tombstones are removed faster than the topic is read, so deleted keys could come back; raise its delete.retention.ms"
+    )]
+    Tombstones,
+}
 
-/// Reads the messages that a topic had when it was described.
+/// Reads the messages that a topic had when it was described. Of a compacted one, it also reads those that have replaced one of them.
 pub struct SnapshotReader {
     client: Client,
     topic: Name,
     has_append_times: bool,
     from: Start,
-    /// Each partition with its end. Until its first message is read, it begins there.
-    partitions: Vec<(ReadPartition, u64)>,
-    /// The number of partitions that are not completely read.
-    unfinished: usize,
-    is_finished: Vec<bool>,
+    partitions: Vec<PartitionReader>,
     /// False if a peer is too old to send the times of Kafka producers.
     pub has_times: bool,
+    /// Whether an offset between two messages had none.
+    pub has_holes: bool,
+}
+
+struct PartitionReader {
+    /// Until its first message is read, it begins at the end.
+    read: ReadPartition,
+    next: u64,
+    end: u64,
+    /// The horizon of its tombstones at the start, if the topic is compacted.
+    horizon: Option<u64>,
 }
 
 impl SnapshotReader {
     pub fn new(client: &Client, details: &TopicDetails) -> Self {
-        let stored = &details.topic.partitions;
-        let partitions = stored.iter().map(|stored| {
-            let end = stored.high_watermark.unwrap_or(0);
-            (ReadPartition { partition: stored.partition, first_offset: end, messages: 0 }, end)
+        let partitions = details.topic.partitions.iter().map(|stored| {
+            let (partition, end) = (stored.partition, stored.high_watermark.unwrap_or(0));
+            let read = ReadPartition { partition, first_offset: end, messages: 0 };
+            PartitionReader {
+                read,
+                next: stored.start_offset.unwrap_or(0),
+                end,
+                horizon: horizon(details, partition),
+            }
         });
-        let is_finished: Vec<bool> = stored.iter().map(|stored| stored.messages() == Some(0)).collect();
         Self {
             client: client.clone(),
             topic: details.topic.name.clone(),
             has_append_times: TypedSettings::of(&details.settings).has_append_times,
             from: Start::Earliest,
             partitions: partitions.collect(),
-            unfinished: is_finished.iter().filter(|is_finished| !**is_finished).count(),
-            is_finished,
             has_times: true,
+            has_holes: false,
         }
     }
 
@@ -79,20 +104,26 @@ impl SnapshotReader {
     pub async fn next_chunk(&mut self) -> anyhow::Result<Vec<ExactMessage>> {
         let mut deadline = Instant::now() + LEADER_TIMEOUT;
         let mut messages = Vec::new();
-        while self.unfinished > 0 && messages.is_empty() {
-            let frames = self.pull().await?;
+        while messages.is_empty() {
+            if self.partitions.iter().all(PartitionReader::is_finished) {
+                self.check_tombstones().await?;
+                break;
+            }
+            let (frames, next, marks) = self.pull().await?;
             if !frames.is_empty() {
                 deadline = Instant::now() + LEADER_TIMEOUT;
             }
             for frame in frames {
-                self.take(&frame, &mut messages)?;
+                self.take(&frame, marks.0.get(&frame.partition).copied().unwrap_or(0), &mut messages)?;
             }
-            let Start::Cursor(next) = &self.from else { continue };
-            let mut unfinished =
-                self.partitions.iter().zip(&self.is_finished).filter(|(_, is_finished)| !**is_finished);
-            if unfinished.any(|((read, end), _)| next.get(read.partition) >= Some(*end)) {
-                return Err(Overtaken.into());
+            if self
+                .partitions
+                .iter()
+                .any(|at| !at.is_finished() && next.get(at.read.partition) >= Some(at.end))
+            {
+                return Err(Overtaken::Retention.into());
             }
+            self.from = Start::Cursor(next);
             if Instant::now() > deadline {
                 bail!(
                     "the last messages of {} do not arrive; find the cause with `hcube doctor`",
@@ -105,10 +136,21 @@ impl SnapshotReader {
 
     /// What was read of each partition.
     pub fn partitions(&self) -> Vec<ReadPartition> {
-        self.partitions.iter().map(|(read, _)| *read).collect()
+        self.partitions.iter().map(|partition| partition.read).collect()
     }
 
-    async fn pull(&mut self) -> anyhow::Result<Vec<BatchFrame>> {
+    /// A tombstone that was removed meanwhile may belong to a value that was read before.
+    async fn check_tombstones(&self) -> anyhow::Result<()> {
+        if !self.has_holes {
+            return Ok(());
+        }
+        let now = details(&self.client, &self.topic).await?;
+        let has_moved =
+            |at: &PartitionReader| horizon(&now, at.read.partition).unwrap_or(0) > at.horizon.unwrap_or(0);
+        if self.partitions.iter().any(has_moved) { Err(Overtaken::Tombstones.into()) } else { Ok(()) }
+    }
+
+    async fn pull(&mut self) -> anyhow::Result<(Vec<BatchFrame>, Cursor, HighWatermarks)> {
         let from = Some(self.from.clone());
         let query = PullQuery {
             from,
@@ -122,42 +164,54 @@ impl SnapshotReader {
                 Err(error) if self.has_times && error.code() == Some(Code::InvalidArgument) => {
                     self.has_times = false
                 }
-                Err(error) if error.code() == Some(Code::OffsetOutOfRange) => return Err(Overtaken.into()),
-                pulled => {
-                    let (frames, next) = pulled?;
-                    self.from = Start::Cursor(next);
-                    return Ok(frames);
+                Err(error) if error.code() == Some(Code::OffsetOutOfRange) => {
+                    return Err(Overtaken::Retention.into());
                 }
+                pulled => return Ok(pulled?),
             }
         }
     }
 
     /// Leaves out the messages that were returned before, and those that were published later.
-    fn take(&mut self, frame: &BatchFrame, messages: &mut Vec<ExactMessage>) -> anyhow::Result<()> {
+    fn take(
+        &mut self,
+        frame: &BatchFrame,
+        high_watermark: u64,
+        messages: &mut Vec<ExactMessage>,
+    ) -> anyhow::Result<()> {
         let BatchFrame { partition, base_offset, timestamp_ms: leader_ms, .. } = *frame;
-        let index = usize::from(partition);
-        if self.is_finished.get(index) != Some(&false) {
+        let Some(at) = self.partitions.get_mut(usize::from(partition)).filter(|at| !at.is_finished()) else {
             return Ok(());
+        };
+        let follows_hole = base_offset > at.next && (at.read.messages > 0 || at.horizon.is_some());
+        if follows_hole || frame.batch.is_sparse() {
+            self.has_holes = true;
+            at.end = at.end.max(high_watermark);
         }
-        let (read, end) = &mut self.partitions[index];
-        if read.messages == 0 {
-            read.first_offset = base_offset;
-        }
-        let next = read.first_offset + read.messages;
-        if base_offset > next || base_offset >= *end {
-            return Err(Overtaken.into());
+        if base_offset >= at.end {
+            return Err(Overtaken::Retention.into());
         }
         let records = frame.batch.exact_records(leader_ms, self.has_append_times);
         let records = records
             .with_context(|| format!("cannot decode offset {base_offset} of partition {partition}"))?;
-        for (offset, record) in (base_offset..*end).zip(records).filter(|(offset, _)| *offset >= next) {
-            read.messages += 1;
+        for (offset, record) in
+            frame.offsets().zip(records).filter(|(offset, _)| (at.next..at.end).contains(offset))
+        {
+            at.read.first_offset = if at.read.messages == 0 { offset } else { at.read.first_offset };
+            at.read.messages += 1;
             messages.push(ExactMessage { partition, offset, leader_ms, record });
         }
-        if frame.end() >= *end {
-            self.is_finished[index] = true;
-            self.unfinished -= 1;
-        }
+        at.next = at.next.max(frame.end());
         Ok(())
     }
+}
+
+impl PartitionReader {
+    fn is_finished(&self) -> bool {
+        self.next >= self.end
+    }
+}
+
+fn horizon(details: &TopicDetails, partition: u16) -> Option<u64> {
+    Some((*details.compaction.as_ref()?.partitions.get(usize::from(partition))?)?.horizon)
 }

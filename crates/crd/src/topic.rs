@@ -106,6 +106,15 @@ pub struct HypercubeTopicSpec {
     /// the topic keeps its limit, which is `1Mi` at first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_message_size: Option<ByteAmount>,
+    /// Keeps only the latest message of each key; `{}` has Kafka's defaults. The retention applies as well. Without this field, the topic
+    /// stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<TopicCompactionSpec>,
+    /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama). A change moves
+    /// many keys. Without this field, the topic keeps its partitioner, which is xxh3 at first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["xxh3", "murmur2", "crc32", "fnv1a"]))]
+    pub partitioner: Option<String>,
     /// Number of additional replicas that serve reads and do not vote.
     #[serde(default)]
     #[schemars(range(min = 0, max = 16))]
@@ -120,6 +129,28 @@ pub struct HypercubeTopicSpec {
     /// and DeleteIfEmpty deletes it if it has no messages.
     #[serde(default)]
     pub deletion_policy: TopicDeletionPolicy,
+}
+
+/// When a topic is compacted. A field that is left out has Kafka's default.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicCompactionSpec {
+    /// Younger messages are not compacted: `min.compaction.lag.ms`. The default is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 3_000_000_000u64))]
+    pub min_lag_seconds: Option<u64>,
+    /// Older messages are compacted, however few they are: `max.compaction.lag.ms`. By default, there is no such limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 3_000_000_000u64))]
+    pub max_lag_seconds: Option<u64>,
+    /// The share of the bytes that must be new for a compaction: `min.cleanable.dirty.ratio`. The default is 50.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 100))]
+    pub dirty_percent: Option<u8>,
+    /// How long a deletion stays visible: `delete.retention.ms`. The default is a day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 3_000_000_000u64))]
+    pub tombstone_seconds: Option<u64>,
 }
 
 fn partitions_default() -> u16 {

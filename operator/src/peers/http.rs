@@ -139,6 +139,7 @@ async fn send_topic_change(client: &Client, change: &TopicChange) -> Result<(), 
             patch.max_message_bytes = Some(Some(*bytes));
             client.alter_topic_with(name, &patch).await.map(drop)
         }
+        TopicChange::SetKeys(name, patch) => client.alter_topic_with(name, patch).await.map(drop),
         TopicChange::Delete(name) => client.delete_topic(name).await.map(drop),
         TopicChange::PutGroup(name, group, settings) => {
             client.put_group(name, group, settings).await.map(drop)

@@ -1,10 +1,11 @@
 //! Plans the changes that make a topic match its spec. Pure.
 
 use hcube_api::topics::{
-    CreateTopic, MessageBytes, PartitionsError, PatchRetention, PatchTopic, RetentionPolicy,
-    TopicDescription, TopicDetails,
+    CompactionMode, CreateTopic, MessageBytes, Partitioner, PartitionsError, PatchRetention, PatchTopic,
+    RetentionPolicy, TopicDescription, TopicDetails, TopicPatch,
 };
 use hcube_core::ids::ClusterId;
+use hcube_core::meta::settings::{CLEANUP_POLICY, DIRTY_RATIO, LAG_MAX, LAG_MIN, TOMBSTONE_RETENTION};
 use hcube_crd::{ByteAmount, HypercubeTopicSpec};
 
 use super::reference::TopicReference;
@@ -59,6 +60,10 @@ pub(super) fn plan(
     {
         changes.push(TopicChange::SetMessageBytes(name.clone(), bytes));
     }
+    let keys = key_settings(spec, retention, details).map_err(invalid)?;
+    if keys != TopicPatch::default() {
+        changes.push(TopicChange::SetKeys(name.clone(), Box::new(keys)));
+    }
     if live.map_or(0, |live| live.read_replicas) != spec.read_replicas {
         changes.push(TopicChange::SetReadReplicas(name.clone(), cluster, spec.read_replicas));
     }
@@ -68,6 +73,46 @@ pub(super) fn plan(
 /// Whether a HypercubeTopic may change and delete an existing topic. In the namespace of the Hypercube it may always.
 pub(super) fn may_manage(owner: &str, live: &TopicDescription) -> bool {
     owner.is_empty() || live.owner == owner
+}
+
+/// What differs in the compaction and the partitioner.
+fn key_settings(
+    spec: &HypercubeTopicSpec,
+    retention: RetentionPolicy,
+    live: Option<&TopicDetails>,
+) -> Result<TopicPatch, String> {
+    let mut patch = TopicPatch::default();
+    let partitioner = spec
+        .partitioner
+        .as_deref()
+        .map(str::parse::<Partitioner>)
+        .transpose()
+        .map_err(|error| error.to_string())?;
+    patch.partitioner =
+        partitioner.filter(|wanted| *wanted != live.and_then(|live| live.partitioner).unwrap_or_default());
+    let Some(compaction) = &spec.compaction else { return Ok(patch) };
+    let ms = |seconds: Option<u64>| seconds.map(|seconds| seconds.saturating_mul(1000).to_string());
+    let wanted = [
+        (
+            CLEANUP_POLICY,
+            Some(
+                if retention == RetentionPolicy::default() { "compact" } else { "compact,delete" }.to_owned(),
+            ),
+        ),
+        (LAG_MIN, ms(compaction.min_lag_seconds)),
+        (LAG_MAX, ms(compaction.max_lag_seconds)),
+        (DIRTY_RATIO, compaction.dirty_percent.map(|percent| format!("{:?}", f64::from(percent) / 100.0))),
+        (TOMBSTONE_RETENTION, ms(compaction.tombstone_seconds)),
+    ];
+    let runs = live
+        .and_then(|live| live.compaction.as_ref())
+        .is_some_and(|compaction| compaction.mode == CompactionMode::On);
+    if !runs
+        || wanted.iter().any(|(name, value)| live.and_then(|live| live.settings.get(*name)) != value.as_ref())
+    {
+        patch.settings = wanted.map(|(name, value)| (name.to_owned(), value)).into();
+    }
+    Ok(patch)
 }
 
 fn message_bytes(spec: &HypercubeTopicSpec) -> Result<Option<MessageBytes>, String> {
@@ -104,6 +149,9 @@ pub(super) fn describe(change: &TopicChange, existed: bool) -> (&'static str, St
         TopicChange::Alter(name, _) => ("Altered", format!("changed the retention of topic {name}")),
         TopicChange::SetMessageBytes(name, bytes) => {
             ("Altered", format!("the messages of topic {name} may have {} bytes now", bytes.get()))
+        }
+        TopicChange::SetKeys(name, _) => {
+            ("Altered", format!("changed the compaction or the partitioner of topic {name}"))
         }
         TopicChange::Delete(name) => ("Deleted", format!("deleted topic {name}")),
         TopicChange::SetReadReplicas(name, _, count) => {
@@ -208,6 +256,15 @@ mod tests {
         assert!(
             matches!(&large[..], [TopicChange::SetMessageBytes(_, bytes)] if bytes.get() == 10 << 20),
             "{large:?}"
+        );
+        let compacted = json!({"compaction": {"dirtyPercent": 10}, "partitioner": "crc32"});
+        let [TopicChange::SetKeys(_, patch)] = &plan_for("", compacted, Some(&plain)).unwrap()[..] else {
+            panic!("one change")
+        };
+        let given = [CLEANUP_POLICY, DIRTY_RATIO, LAG_MAX].map(|name| patch.settings[name].as_deref());
+        assert_eq!(
+            (given, patch.partitioner),
+            ([Some("compact"), Some("0.1"), None], Some(Partitioner::Crc32))
         );
         assert_eq!(changes(json!({"maxMessageSize": "11Mi"}), Some(&plain)), Err("InvalidSpec"));
         let custom = live(1, RetentionPolicy { age_ms: Some(5000), bytes: Some(1 << 30) }, 1);

@@ -1,0 +1,130 @@
+//! Checks the topics that have asked for compaction.
+
+use hcube_api::messages::{PullQuery, Start};
+use hcube_api::topics::{CompactionMode, Partitioner};
+use hcube_cli_common::output::counted;
+use hcube_client::{Client, Error, Message, Name};
+
+use super::Finding;
+
+/// Topics whose keys are examined, and partitions of each.
+const TOPICS_MAX: usize = 50;
+const PARTITIONS_MAX: usize = 4;
+/// The newest offsets of a partition that are examined.
+const SAMPLE: u64 = 50;
+
+pub async fn check(client: &Client) -> Vec<Finding> {
+    let Ok(overview) = client.topic_overview(false).await else { return Vec::new() };
+    let with = |mode| {
+        overview
+            .compaction
+            .iter()
+            .filter(move |(_, compaction)| compaction.mode == mode)
+            .map(|(name, _)| name)
+    };
+    let requested = with(CompactionMode::Requested).map(|topic| {
+        let detail = format!(
+            "{topic} got cleanup.policy=compact from an earlier version, and still keeps all messages; `hcube topic alter {topic} --compact` \
+             starts its compaction"
+        );
+        // An upgrade must not turn a healthy hypercube into one with problems.
+        Finding::good("topics", detail)
+    });
+    let mut findings: Vec<Finding> = requested.collect();
+    for topic in with(CompactionMode::On).take(TOPICS_MAX) {
+        findings.extend(misplaced_keys(client, topic).await.ok().flatten());
+    }
+    if let count @ 1.. = with(CompactionMode::On).count() {
+        findings
+            .push(Finding::good("topics", format!("{} compacted by key", counted(count as u64, "topic"))));
+    }
+    findings
+}
+
+async fn misplaced_keys(client: &Client, topic: &Name) -> Result<Option<Finding>, Error> {
+    let details = client.topic_details(topic).await?;
+    let partitions = u16::try_from(details.topic.partitions.len()).unwrap_or(1);
+    let mut sample = Vec::new();
+    for partition in details
+        .topic
+        .partitions
+        .iter()
+        .filter(|it| partitions > 1 && it.messages() > Some(0))
+        .take(PARTITIONS_MAX)
+    {
+        let from = partition
+            .high_watermark
+            .unwrap_or(0)
+            .saturating_sub(SAMPLE)
+            .max(partition.start_offset.unwrap_or(0));
+        let query = PullQuery {
+            partition: Some(partition.partition),
+            from: Some(Start::Offset(from)),
+            ..PullQuery::default()
+        };
+        sample.extend(client.pull(topic, &query).await?.messages);
+    }
+    Ok(judge(topic, details.partitioner.unwrap_or_default(), partitions, &sample))
+}
+
+/// Reports keys that the partitioner of some client explains. Programs such as Kafka Streams choose partitions on purpose.
+fn judge(topic: &Name, own: Partitioner, partitions: u16, sample: &[Message]) -> Option<Finding> {
+    let fits = |partitioner: Partitioner, message: &Message| {
+        message
+            .record
+            .key
+            .as_ref()
+            .is_none_or(|key| partitioner.partition(key, partitions) == message.partition)
+    };
+    let misplaced: Vec<&Message> = sample.iter().filter(|message| !fits(own, message)).collect();
+    let other = Partitioner::ALL
+        .into_iter()
+        .find(|other| !misplaced.is_empty() && misplaced.iter().all(|message| fits(*other, message)))?;
+    let detail = format!(
+        "{topic} has the partitioner {own}, but a producer places keys with {other}; reads by key miss them"
+    );
+    let next_step = if sample.iter().all(|message| fits(other, message)) {
+        format!("hcube topic alter {topic} --partitioner {other}")
+    } else {
+        format!(
+            "let all producers use {own}; librdkafka has the setting partitioner=murmur2_random for murmur2"
+        )
+    };
+    Some(Finding::problem("topics", detail, next_step))
+}
+
+#[cfg(test)]
+mod tests {
+    use hcube_client::Record;
+
+    use super::*;
+
+    #[test]
+    fn the_partitioner_that_fits_is_named() {
+        let placed = |partitioner: Partitioner| -> Vec<Message> {
+            let keys = (0..30).map(|number| number.to_string());
+            let message = |key: String| {
+                let partition = partitioner.partition(key.as_bytes(), 6);
+                Message {
+                    partition,
+                    offset: 0,
+                    timestamp_ms: 0,
+                    record: Record { key: Some(key.into()), ..Record::default() },
+                }
+            };
+            keys.map(message).collect()
+        };
+        let next_step =
+            |sample: &[Message]| judge(&"t".parse().unwrap(), Partitioner::Murmur2, 6, sample)?.next_step;
+        assert_eq!(next_step(&placed(Partitioner::Murmur2)), None);
+        assert_eq!(
+            next_step(&placed(Partitioner::Crc32)).unwrap(),
+            "hcube topic alter t --partitioner crc32"
+        );
+        assert!(
+            !next_step(&[placed(Partitioner::Crc32), placed(Partitioner::Murmur2)].concat())
+                .unwrap()
+                .contains("alter")
+        );
+    }
+}

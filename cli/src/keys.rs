@@ -1,0 +1,144 @@
+//! `hcube get` and `hcube unset`.
+
+use hcube_api::Code;
+use hcube_api::keys::{KeyRequest, KeysQuery};
+use hcube_api::topics::Partitioner;
+use hcube_cli_common::exit::ExitError;
+use hcube_cli_common::output::{Format, Output, one_line};
+use hcube_cli_common::signals;
+use hcube_client::{Client, Message, Name, WatchEvent};
+use hcube_core::access::TopicPattern;
+use serde_json::json;
+
+use crate::args::keys::{GetArgs, UnsetArgs};
+use crate::pull::Printer;
+
+/// Runs `hcube get`.
+pub async fn get(args: GetArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+    let GetArgs { topic, key, prefix, watch, partition } = args;
+    let printer = KeyPrinter {
+        printer: Printer::new(&[TopicPattern::Exact(topic.clone())], output),
+        topic: &topic,
+        has_key: key.is_none(),
+        output,
+    };
+    let mut query = KeysQuery::default();
+    query.prefix = prefix.unwrap_or_default().into();
+    query.limit = 10_000;
+    match key {
+        Some(key) if !watch => {
+            let mut request = KeyRequest::new(key);
+            request.partition = partition;
+            match client.get(&topic, &request).await.map_err(|error| explain(error, &topic))? {
+                Some(message) => printer.print(&message),
+                None => Err(ExitError::not_found(absence(client, &topic, request).await).into()),
+            }
+        }
+        key if watch => {
+            query.key = key.map(Into::into);
+            tokio::select! {
+                ended = follow(client, query, &printer) => ended,
+                () = signals::interrupted() => Ok(()),
+            }
+        }
+        _ => loop {
+            let page = client.list_keys(&topic, &query).await.map_err(|error| explain(error, &topic))?;
+            page.messages.iter().try_for_each(|message| printer.print(message))?;
+            query.from = page.next;
+            if query.from.is_none() {
+                return Ok(());
+            }
+        },
+    }
+}
+
+async fn follow(client: &Client, query: KeysQuery, printer: &KeyPrinter<'_>) -> anyhow::Result<()> {
+    let (mut watch, output) = (client.watch(printer.topic, query), printer.output);
+    loop {
+        let (event, text) = match watch.next().await.map_err(|error| explain(error, printer.topic))? {
+            WatchEvent::Message(message) => {
+                printer.print(&message)?;
+                output.flush()?;
+                continue;
+            }
+            WatchEvent::CaughtUp => ("caught-up", "caught up; waiting for changes"),
+            _ => ("reset", "deletions may have been missed; all keys follow again"),
+        };
+        if output.is_json() {
+            output.json(&json!({ "event": event }))?;
+        } else {
+            output.info(text);
+        }
+        output.flush()?;
+    }
+}
+
+/// Runs `hcube unset`.
+pub async fn unset(args: UnsetArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+    let UnsetArgs { topic, keys, partition } = args;
+    for key in keys {
+        let mut request = KeyRequest::new(key.clone());
+        request.partition = partition;
+        let ack = client.delete_key(&topic, &request).await.map_err(|error| explain(error, &topic))?;
+        output.info(format_args!("{} deleted", one_line(&key)));
+        if output.is_json() {
+            output.json(&ack)?;
+        }
+    }
+    Ok(())
+}
+
+fn explain(error: hcube_client::Error, topic: &Name) -> anyhow::Error {
+    match error.code() {
+        Some(Code::NotFound) => anyhow::Error::new(error).context("the peers have an earlier version, which cannot read by key"),
+        Some(Code::UnknownTopic) if ["topics", "topic", "groups", "peers", "pods"].contains(&topic.as_str()) => {
+            anyhow::Error::new(error).context("this command reads keys; use `hcube topic list`, `hcube group list` or `hcube cluster status`")
+        }
+        _ => error.into(),
+    }
+}
+
+/// Says that a key has no value, and where it has one if a producer uses another partitioner than the topic.
+async fn absence(client: &Client, topic: &Name, mut request: KeyRequest) -> String {
+    let text = format!("{topic} has no value for the key {:?}", String::from_utf8_lossy(&request.key));
+    let Some(details) = client.topic_details(topic).await.ok().filter(|_| request.partition.is_none()) else {
+        return text;
+    };
+    let (own, partitions) =
+        (details.partitioner.unwrap_or_default(), u16::try_from(details.topic.partitions.len()).unwrap_or(1));
+    for other in Partitioner::ALL {
+        let partition = other.partition(&request.key, partitions);
+        request.partition = Some(partition);
+        if partition != own.partition(&request.key, partitions)
+            && matches!(client.get(topic, &request).await, Ok(Some(_)))
+        {
+            return format!(
+                "{text} where its partitioner {own} looks, but in partition {partition}; read it with --partition {partition}, and let \
+                 `hcube doctor` find the partitioner that fits"
+            );
+        }
+    }
+    text
+}
+
+/// Prints messages, as text with their key before them.
+struct KeyPrinter<'p> {
+    printer: Printer<'p>,
+    topic: &'p Name,
+    has_key: bool,
+    output: &'p Output,
+}
+
+impl KeyPrinter<'_> {
+    fn print(&self, message: &Message) -> anyhow::Result<()> {
+        if self.has_key && self.output.format() == Format::Table {
+            let key = String::from_utf8_lossy(message.record.key.as_deref().unwrap_or_default());
+            // Without a separator, a deleted key differs from one with an empty value.
+            if message.record.has_null_value() && !self.output.is_terminal() {
+                return self.output.line(one_line(&key).as_bytes());
+            }
+            self.output.write(format!("{}\t", one_line(&key)).as_bytes())?;
+        }
+        self.printer.print(self.topic, std::slice::from_ref(message))
+    }
+}
