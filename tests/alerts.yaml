@@ -45,3 +45,15 @@ tests:
       - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
         eval_time: 50m
         exp_samples: [{labels: '{alertname="HypercubeKafkaGroupStandsStill", group="stopped"}', value: 1}]
+
+  - name: a compaction that stays due for more than an hour is reported until it is done
+    interval: 1m
+    input_series:
+      - {series: 'hcube_compaction_behind_seconds{namespace="shop", hypercube="demo", pod="demo-0"}', values: 0+60x90 0x30}
+      - {series: 'hcube_compaction_behind_seconds{namespace="shop", hypercube="demo", pod="demo-1"}', values: 0+60x65 0+60x55}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 65m}
+      - expr: count by (alertname, pod) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples: [{labels: '{alertname="HypercubeCompactionBehind", pod="demo-0"}', value: 1}]
+      - {expr: ALERTS, eval_time: 100m}
