@@ -1,5 +1,5 @@
 //! `hcube verify`: publishes numbered records, injects faults, and compares the stored records with the
-//! acknowledgements.
+//! acknowledgements. It does the same with the keys of a compacted topic.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -23,6 +23,7 @@ mod cuts;
 mod final_read;
 mod history;
 mod kafka;
+mod keys;
 mod load;
 mod load_state;
 mod nemesis;
@@ -36,6 +37,7 @@ pub use args::VerifyArgs;
 use check::Violations;
 use history::{History, PartitionKey};
 use kafka::KafkaProducer;
+use keys::{CompactionReport, KeyLoad};
 use load::{Load, LoadProducer};
 use nemesis::{FaultRecord, Nemesis};
 use proxy::Proxies;
@@ -207,7 +209,9 @@ async fn run_remote(
         None => connection,
     };
     let workload = Workload::start(args, seed, connection, Instant::now()).await?;
-    let (client, topics) = (workload.client.clone(), workload.topics.clone());
+    let client = workload.client.clone();
+    let compacted = workload.keys.iter().map(KeyLoad::topic);
+    let topics: Vec<Name> = workload.topics.iter().chain(compacted).cloned().collect();
     output.info(format_args!("publishing {} messages/s for {} s", args.rate, args.duration.as_secs()));
     let finished = tokio::select! {
         () = tokio::time::sleep(args.duration) => workload.finish(&[], Vec::new(), connection, output).await,
@@ -235,6 +239,8 @@ struct Workload {
     subscriptions: Vec<Subscription>,
     sampler: ReadSampler,
     load: Arc<Load>,
+    /// The error says why the hypercube cannot compact.
+    keys: Result<KeyLoad, String>,
 }
 
 impl Workload {
@@ -254,6 +260,8 @@ impl Workload {
             client.create_topic(&name, &CreateTopic { partitions, ..CreateTopic::default() }).await?;
             topics.push(name);
         }
+        let compacted: Name = format!("{prefix}-keys").parse()?;
+        let created = keys::create_topic(&client, &compacted).await?;
         let mut subscriptions = Vec::new();
         let mut producers = Vec::new();
         let mut kafka = Vec::new();
@@ -295,6 +303,7 @@ impl Workload {
                 });
             }
         }
+        let writers = (0..keys::WRITERS).map(|_| next_client()).collect::<anyhow::Result<_>>()?;
         let load = Arc::new(Load::start(producers, kafka, begun));
         let shared_load = Arc::clone(&load);
         let clients = connection
@@ -305,9 +314,10 @@ impl Workload {
                 Ok(only.retry_timeout(Duration::ZERO).request_timeout(ATTEMPT_TIMEOUT).build()?)
             })
             .collect::<anyhow::Result<Vec<Client>>>()?;
+        let keys = created.map(|()| KeyLoad::start(compacted, writers, clients.clone()));
         let sampler =
             ReadSampler::start(topics.clone(), clients, SAMPLE_INTERVAL, move || shared_load.ends());
-        Ok(Self { seed, client, topics, subscriptions, sampler, load })
+        Ok(Self { seed, client, topics, subscriptions, sampler, load, keys })
     }
 
     /// Stops publishing, reads all records, and checks them.
@@ -318,6 +328,7 @@ impl Workload {
         connection: &Connection,
         output: &Output,
     ) -> anyhow::Result<Report> {
+        self.keys.iter().for_each(KeyLoad::stop);
         let samples = self.sampler.finish().await;
         let load = Arc::into_inner(self.load).expect("the sampler has dropped its reference");
         output.info("waiting for the last acknowledgements");
@@ -347,7 +358,7 @@ impl Workload {
         if published.unacknowledged > 0 {
             problems.extend(published.failures.iter().cloned());
         }
-        let violations = match collected {
+        let mut violations = match collected {
             Ok(()) => check::check(&history),
             Err(error) => {
                 // Without the stored records, a check would report all of them as lost.
@@ -355,7 +366,11 @@ impl Workload {
                 Violations::default()
             }
         };
-        Ok(Report::new(self.seed, faults, &published, &history, violations, problems))
+        let compaction = match self.keys {
+            Ok(keys) => keys.finish(&client, &mut violations, &mut problems).await,
+            Err(reason) => CompactionReport { skipped: Some(reason), ..CompactionReport::default() },
+        };
+        Ok(Report::new(self.seed, faults, &published, &history, compaction, violations, problems))
     }
 }
 

@@ -36,13 +36,19 @@ pub struct Violations {
     pub diverged: u64,
     /// Partitions without any readable replica.
     pub uncompared: u64,
+    /// Keys of the compacted topic that lack their latest value, counted for each replica.
+    pub wrong_values: u64,
+    /// Deleted keys that have a value again, counted for each replica.
+    pub resurrected: u64,
+    /// Reads by key that missed an acknowledged write.
+    pub stale_reads: u64,
     /// Descriptions of the first violations.
     pub examples: Vec<String>,
 }
 
 impl Violations {
     /// All counts with their names.
-    pub fn counts(&self) -> [(&'static str, u64); 12] {
+    pub fn counts(&self) -> [(&'static str, u64); 15] {
         [
             ("lost", self.lost),
             ("misplaced", self.misplaced),
@@ -56,6 +62,9 @@ impl Violations {
             ("changed", self.changed),
             ("different replicas", self.diverged),
             ("unchecked partitions", self.uncompared),
+            ("wrong values", self.wrong_values),
+            ("deleted keys that came back", self.resurrected),
+            ("stale reads by key", self.stale_reads),
         ]
     }
 
@@ -63,7 +72,7 @@ impl Violations {
         self.counts().iter().map(|(_, count)| count).sum()
     }
 
-    fn example(&mut self, text: impl FnOnce() -> String) {
+    pub fn example(&mut self, text: impl FnOnce() -> String) {
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(text());
         }

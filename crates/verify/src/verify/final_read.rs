@@ -13,9 +13,9 @@ use super::history::{History, PartitionKey, ReadRecord, ReplicaDigest};
 use super::readers::seen;
 
 /// Time budget for all replicas to catch up and respond.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a retry.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Reads all records of these topics into the history.
 pub async fn collect(client: &Client, topics: &[Name], history: &mut History) -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ pub async fn collect(client: &Client, topics: &[Name], history: &mut History) ->
                 let (_, digest) = read(client, name, key, Some(&replica.label), end, &mut budget).await;
                 // Slots may still move to other peers.
                 if digest.checksum == reference.checksum
-                    || !is_removed(client, name, key, Some(&replica.label)).await
+                    || !is_removed(client, name, key.partition, Some(&replica.label)).await
                 {
                     history.replicas.entry(key).or_default().push(digest);
                 }
@@ -43,7 +43,7 @@ pub async fn collect(client: &Client, topics: &[Name], history: &mut History) ->
 }
 
 /// Waits until every partition has a leader that reports its end offset.
-async fn wait_for_leaders(
+pub async fn wait_for_leaders(
     client: &Client,
     name: &Name,
 ) -> anyhow::Result<hcube_api::topics::TopicDescription> {
@@ -66,15 +66,14 @@ async fn wait_for_leaders(
 }
 
 /// Whether a peer has no replica of a partition any more.
-async fn is_removed(client: &Client, name: &Name, key: PartitionKey, label: Option<&Label>) -> bool {
+pub async fn is_removed(client: &Client, name: &Name, number: u16, label: Option<&Label>) -> bool {
     let Some(label) = label else { return false };
     let Ok(topic) = client.describe_topic(name).await else { return false };
-    let mut partitions = topic.partitions.iter().filter(|partition| partition.partition == key.partition);
+    let mut partitions = topic.partitions.iter().filter(|partition| partition.partition == number);
     partitions.any(|partition| partition.replicas.iter().all(|replica| replica.label != *label))
 }
 
-/// Reads a partition up to `end` from one replica, or from any. Stops early when the budget is used up. Only time
-/// without progress is taken from the budget.
+/// Reads a partition up to `end` from one replica, or from any.
 async fn read(
     client: &Client,
     name: &Name,
@@ -83,10 +82,31 @@ async fn read(
     end: u64,
     budget: &mut Duration,
 ) -> (Vec<ReadRecord>, ReplicaDigest) {
-    let (mut records, mut sum, mut next) = (Vec::new(), DefaultHasher::new(), 0);
+    let (mut records, mut sum) = (Vec::new(), DefaultHasher::new());
+    let visit = |message: &Message| {
+        add(&mut sum, message);
+        records.push(seen(message));
+    };
+    read_partition(client, (name, key.partition), replica, end, budget, visit).await;
+    let label = replica.map_or_else(|| "any replica".to_owned(), ToString::to_string);
+    let digest = ReplicaDigest { label, records: records.len() as u64, checksum: sum.finish() };
+    (records, digest)
+}
+
+/// Visits the messages up to `end`, and returns the offset after them. Stops early when the budget is used up. Only time
+/// without progress is taken from the budget.
+pub async fn read_partition(
+    client: &Client,
+    (name, partition): (&Name, u16),
+    replica: Option<&Label>,
+    end: u64,
+    budget: &mut Duration,
+    mut visit: impl FnMut(&Message),
+) -> u64 {
+    let mut next = 0;
     while next < end {
         let query = PullQuery {
-            partition: Some(key.partition),
+            partition: Some(partition),
             from: Some(Start::Offset(next)),
             limit: PullQuery::LIMIT_MAX,
             max_bytes: PullQuery::MAX_BYTES_MAX,
@@ -99,21 +119,18 @@ async fn read(
                 for message in &pulled.messages {
                     // An offset gap must not cause an endless loop.
                     next = next.max(message.offset) + 1;
-                    add(&mut sum, message);
-                    records.push(seen(message));
+                    visit(message);
                 }
             }
             _ if budget.is_zero() => break,
-            Err(_) if is_removed(client, name, key, replica).await => break,
+            Err(_) if is_removed(client, name, partition, replica).await => break,
             _ => {
                 tokio::time::sleep(RETRY_DELAY).await;
                 *budget = budget.saturating_sub(sent.elapsed());
             }
         }
     }
-    let label = replica.map_or_else(|| "any replica".to_owned(), ToString::to_string);
-    let digest = ReplicaDigest { label, records: records.len() as u64, checksum: sum.finish() };
-    (records, digest)
+    next
 }
 
 fn add(sum: &mut DefaultHasher, message: &Message) {

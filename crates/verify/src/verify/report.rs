@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::check::Violations;
 use super::history::History;
+use super::keys::CompactionReport;
 use super::load_state::LoadResult;
 use super::nemesis::{FaultRecord, seconds};
 use super::outage;
@@ -37,6 +38,7 @@ pub struct Report {
     delivered: u64,
     samples: u64,
     replicas: u64,
+    compaction: CompactionReport,
     violations: Violations,
     /// Errors other than violated guarantees.
     problems: Vec<String>,
@@ -50,6 +52,7 @@ impl Report {
         faults: &[FaultRecord],
         published: &LoadResult,
         history: &History,
+        compaction: CompactionReport,
         violations: Violations,
         problems: Vec<String>,
     ) -> Self {
@@ -88,6 +91,7 @@ impl Report {
             delivered: delivered.map(|records| records.len() as u64).sum(),
             samples: history.samples.len() as u64,
             replicas: history.replicas.values().map(|replicas| replicas.len() as u64).sum(),
+            compaction,
             violations,
             problems,
             data_dir: None,
@@ -109,6 +113,7 @@ impl Report {
             return output.json(self);
         }
         output.table(&self.timeline())?;
+        output.line(self.compaction_summary().as_bytes())?;
         let counts = self.violations.counts().into_iter().filter(|(_, count)| *count > 0);
         for (name, count) in counts {
             output.line(format!("{name}: {}", grouped(count)).as_bytes())?;
@@ -142,6 +147,28 @@ impl Report {
         )
     }
 
+    fn compaction_summary(&self) -> String {
+        let CompactionReport {
+            keys,
+            acknowledged,
+            unknown,
+            reads,
+            replicas,
+            removed_messages,
+            removed_keys,
+            ..
+        } = self.compaction;
+        if let Some(reason) = &self.compaction.skipped {
+            return format!("compaction: not checked: {reason}");
+        }
+        let [keys, acknowledged, unknown, reads, replicas, removed_messages, removed_keys] =
+            [keys, acknowledged, unknown, reads, replicas, removed_messages, removed_keys].map(grouped);
+        format!(
+            "compaction: {acknowledged} writes to {keys} keys acknowledged, {unknown} unknown; {reads} reads by key; \
+             {replicas} replicas compared; {removed_messages} messages and {removed_keys} deleted keys removed"
+        )
+    }
+
     fn timeline(&self) -> Table {
         let mut table = Table::new(["from", "until", "fault", "longest outage", "partition"]);
         for line in &self.timeline {
@@ -172,7 +199,15 @@ mod tests {
         let published =
             LoadResult { sent: 1, acked, acks, unacknowledged, ended_ms: 1000, ..LoadResult::default() };
         let kill = FaultRecord { description: "kill 01".into(), from_ms: 100, until_ms: 950 };
-        Report::new(7, &[kill], &published, &History::default(), violations, problems)
+        Report::new(
+            7,
+            &[kill],
+            &published,
+            &History::default(),
+            CompactionReport::default(),
+            violations,
+            problems,
+        )
     }
 
     #[test]
@@ -195,6 +230,15 @@ mod tests {
         let text = captured.text();
         assert!(text.contains("kill 01") && text.contains("800 ms"), "{text}");
         assert!(text.contains("topic 0 partition 3"), "{text}");
+    }
+
+    #[test]
+    fn a_run_without_compaction_passes_and_says_why() {
+        let mut report = report(Violations::default(), Vec::new(), 0);
+        report.compaction.skipped = Some("the reason".to_owned());
+        let captured = Captured::default();
+        report.print(&captured.output(Format::Table)).unwrap();
+        assert!(report.passed() && captured.text().contains("the reason"), "{}", captured.text());
     }
 
     #[test]
