@@ -5,6 +5,7 @@ mod access;
 mod greedy;
 mod kafka_consumer;
 mod kafka_group;
+pub(crate) mod keyed;
 mod lifecycle;
 mod pipelined;
 mod publisher;
@@ -77,15 +78,15 @@ pub(crate) struct Clients {
 }
 
 /// Repeats a request until it succeeds.
-fn send_until_ok(sim: &mut Simulation, request: &Request) {
-    let succeeds = (0..100).any(|_| {
+pub(crate) fn send_until_ok(sim: &mut Simulation, request: &Request) -> Answer {
+    let answer = (0..100).find_map(|_| {
         let all: Vec<usize> = (0..sim.machines.len()).collect();
-        let Some(at) = pick(&mut sim.streams.clients, &all) else { return false };
+        let at = pick(&mut sim.streams.clients, &all)?;
         let id = sim.send_request(at, request.clone(), 2_000);
         sim.run_until(sim.time_us + 1_000_000);
-        sim.replies.remove(&id).is_some_and(|reply| reply.result.is_ok())
+        sim.replies.remove(&id)?.result.ok()
     });
-    check!("requests succeed", succeeds, "{request:?} failed");
+    answer.unwrap_or_else(|| crate::invariants::violated("requests succeed", &format!("{request:?} failed")))
 }
 
 impl Clients {

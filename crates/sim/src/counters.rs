@@ -9,6 +9,8 @@ pub struct EventCounters {
     pub faults: [u64; FaultKind::ALL.len()],
     /// Machines that lost power for any reason.
     pub crashes: u64,
+    /// Clocks that were set to a wrong time, also at the start.
+    pub wrong_clocks: u64,
     /// Torn bytes that were removed from logs.
     pub torn_bytes: u64,
     /// Flushes into sorted files.

@@ -38,6 +38,25 @@ impl InjectedBug {
         }
     }
 
+    /// Whether the bug only shows in a compacted topic.
+    #[must_use]
+    pub fn needs_compaction(self) -> bool {
+        use Failpoint as F;
+        matches!(
+            self.failpoint(),
+            Some(
+                F::SurvivorsRenumbered
+                    | F::FullMapEndsCompaction
+                    | F::OwnRecordsKept
+                    | F::SendersMarksTaken
+                    | F::TombstonesDroppedEarly
+                    | F::FollowerServesCompacted
+                    | F::HoleNotCut
+                    | F::SkipPassesRecord
+            )
+        )
+    }
+
     /// All bugs.
     #[must_use]
     pub fn all() -> Vec<Self> {

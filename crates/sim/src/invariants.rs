@@ -14,6 +14,7 @@ mod placement;
 mod replicas;
 mod starts;
 pub(crate) mod states;
+pub(crate) mod tables;
 mod votes;
 
 use hcube_consensus::{Envelope, Write};

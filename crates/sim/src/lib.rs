@@ -24,5 +24,5 @@ mod streams;
 
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
-pub use report::RunReport;
-pub use scenario::{Scenario, run};
+pub use report::{CompactionReport, RunReport};
+pub use scenario::{Scenario, run, run_compacted};

@@ -60,3 +60,18 @@ pub struct RunReport {
     /// Simulated time in milliseconds.
     pub simulated_ms: u64,
 }
+
+/// Statistics of a run with a compacted topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CompactionReport {
+    /// Hash of all events. Equal for runs with the same seed.
+    pub trace: u64,
+    /// Acknowledged records.
+    pub records: u64,
+    /// Those that were gone in the end.
+    pub removed: u64,
+    /// Tables of readers that were compared with the log.
+    pub tables: u64,
+    /// Faults and storage events.
+    pub events: EventCounters,
+}

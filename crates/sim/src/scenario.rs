@@ -1,5 +1,7 @@
 //! A run: load with random faults, then recovery without faults, then a check of all acknowledged records.
 
+mod compacted;
+
 use bytes::Bytes;
 use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_broker::{Config, MergePolicy};
@@ -19,6 +21,8 @@ use crate::machine::{NEW_LEVEL, address};
 use crate::report::RunReport;
 use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
+
+pub use compacted::run_compacted;
 
 /// Parameters of a run.
 #[derive(Debug, Clone)]
@@ -87,43 +91,79 @@ pub(crate) fn initial_meta(peers: u16, slots: u16, replication: u8, zones: u64) 
     genesis(ClusterId(1), founders, slots, replication).expect("valid arguments")
 }
 
+/// The cluster of a scenario, with a shape that its seed chooses.
+fn simulation(scenario: &Scenario, adjust: impl FnOnce(&mut SimulationConfig)) -> Simulation {
+    let mut streams = RngStreams::new(scenario.seed);
+    let shape = &mut streams.shape;
+    let replication = pick(shape, &[3, 3, 3, 5, 1]).unwrap_or(3);
+    let zones = pick(shape, &[1, 1, 3]).unwrap_or(1);
+    let edges_only = once_in(shape, 3);
+    let (loss, duplication, delay_us) = (shape.below(30), shape.below(30), 1_000 + shape.below(60_000));
+    // Half of the clusters are upgraded to a newer feature level.
+    let mut meta = initial_meta(scenario.peers, scenario.slots, replication, zones);
+    meta.feature_level = if once_in(shape, 2) { feature::OLDEST } else { NEW_LEVEL };
+    // One clock may be wrong if every shard has a majority with correct clocks.
+    let most_are_right = scenario.peers >= 3 && replication >= 3;
+    let wrong_clock =
+        most_are_right.then(|| usize::try_from(shape.below(scenario.peers.into())).expect("small"));
+    let consensus = hcube_consensus::Config { cache_bytes: 4 << 10, ..Default::default() };
+    let merge = MergePolicy { bytes_max: 64 << 10, fan_in: 3, dead_bytes_min: 4 << 10 };
+    let mut setup = SimulationConfig {
+        meta,
+        config: Config {
+            consensus,
+            merge,
+            slot_state_bytes_max: SLOT_STATE_BYTES_MAX,
+            fetch_bytes: 4 << 10,
+            retention_ticks: 10,
+            full_disk_publish_bytes: 16 << 10,
+            ..Config::default()
+        },
+        log_config: hcube_log::Config { segment_bytes: 64 << 10, sealed_segments_target: 1 },
+        edges_only,
+        wrong_clock,
+        bug: scenario.bug,
+    };
+    adjust(&mut setup);
+    let mut sim = Simulation::new(setup, streams);
+    sim.network.loss = loss;
+    sim.network.duplication = duplication;
+    sim.network.delay_us = delay_us;
+    sim
+}
+
+/// The machines that clients send requests to during the faults: those of all current and former members.
+fn known_machines(sim: &Simulation) -> Vec<usize> {
+    (0..sim.machines.len()).filter(|at| sim.machines[*at].node.is_some()).collect()
+}
+
+/// Starts all machines that are off. Disks of replaced peers are started too and must be refused.
+fn restart_machines(sim: &mut Simulation, admin: &mut Administrator) {
+    faults::reconnect_replaced(sim);
+    for at in 0..sim.machines.len() {
+        let member = sim.is_member(at);
+        let machine = &sim.machines[at];
+        let Some(node) = machine.node else {
+            if machine.is_off() {
+                sim.start(at);
+            }
+            continue;
+        };
+        let (off, refused, gone) = (machine.is_off(), machine.refused, machine.wiped);
+        if member && (refused || gone) {
+            admin.replace(sim, node);
+            continue;
+        }
+        let lost = member && sim.machines[at].lost;
+        if off && !refused && !gone && !lost {
+            sim.start(at);
+        }
+    }
+}
+
 impl Run {
     fn new(scenario: &Scenario) -> Self {
-        let mut streams = RngStreams::new(scenario.seed);
-        let shape = &mut streams.shape;
-        let replication = pick(shape, &[3, 3, 3, 5, 1]).unwrap_or(3);
-        let zones = pick(shape, &[1, 1, 3]).unwrap_or(1);
-        let edges_only = once_in(shape, 3);
-        let (loss, duplication, delay_us) = (shape.below(30), shape.below(30), 1_000 + shape.below(60_000));
-        // Half of the clusters are upgraded to a newer feature level.
-        let mut meta = initial_meta(scenario.peers, scenario.slots, replication, zones);
-        meta.feature_level = if once_in(shape, 2) { feature::OLDEST } else { NEW_LEVEL };
-        // One clock may be wrong if every shard has a majority with correct clocks.
-        let most_are_right = scenario.peers >= 3 && replication >= 3;
-        let wrong_clock =
-            most_are_right.then(|| usize::try_from(shape.below(scenario.peers.into())).expect("small"));
-        let consensus = hcube_consensus::Config { cache_bytes: 4 << 10, ..Default::default() };
-        let merge = MergePolicy { bytes_max: 64 << 10, fan_in: 3, dead_bytes_min: 4 << 10 };
-        let setup = SimulationConfig {
-            meta,
-            config: Config {
-                consensus,
-                merge,
-                slot_state_bytes_max: SLOT_STATE_BYTES_MAX,
-                fetch_bytes: 4 << 10,
-                retention_ticks: 10,
-                full_disk_publish_bytes: 16 << 10,
-                ..Config::default()
-            },
-            log_config: hcube_log::Config { segment_bytes: 64 << 10, sealed_segments_target: 1 },
-            edges_only,
-            wrong_clock,
-            bug: scenario.bug,
-        };
-        let mut sim = Simulation::new(setup, streams);
-        sim.network.loss = loss;
-        sim.network.duplication = duplication;
-        sim.network.delay_us = delay_us;
+        let sim = simulation(scenario, |_| ());
         let clients = Clients::new(scenario.slots, scenario.publishers);
         Self { scenario: scenario.clone(), sim, admin: Administrator::default(), clients }
     }
@@ -148,16 +188,11 @@ impl Run {
         }
     }
 
-    /// The machines that clients send requests to during the faults: those of all current and former members.
-    fn known_machines(&self) -> Vec<usize> {
-        (0..self.sim.machines.len()).filter(|at| self.sim.machines[*at].node.is_some()).collect()
-    }
-
     fn chaos(&mut self) {
         let end = self.sim.time_us + 1000 * self.scenario.chaos_ms;
         let names = self.clients.names();
         while self.sim.time_us < end {
-            let targets = self.known_machines();
+            let targets = known_machines(&self.sim);
             self.clients.publish(&mut self.sim, &targets, true);
             self.clients.run_lifecycles(&mut self.sim, &targets);
             self.clients.read_random(&mut self.sim, &targets);
@@ -185,7 +220,7 @@ impl Run {
         let end = self.sim.time_us + HEALING_US;
         let before = self.clients.completed_lifecycles();
         loop {
-            self.restart_machines();
+            restart_machines(&mut self.sim, &mut self.admin);
             let stuck =
                 self.clients.completed_lifecycles().iter().zip(&before).any(|(now, before)| now == before);
             let done = self.clients.are_done() && !stuck && self.admin.unfinished().is_empty();
@@ -214,30 +249,6 @@ impl Run {
             differences(&self.sim).join("; "),
         );
         crate::invariants::violated("the cluster recovers", &message)
-    }
-
-    /// Starts all machines that are off. Disks of replaced peers are started too and must be refused.
-    fn restart_machines(&mut self) {
-        faults::reconnect_replaced(&mut self.sim);
-        for at in 0..self.sim.machines.len() {
-            let member = self.sim.is_member(at);
-            let machine = &self.sim.machines[at];
-            let Some(node) = machine.node else {
-                if machine.is_off() {
-                    self.sim.start(at);
-                }
-                continue;
-            };
-            let (off, refused, gone) = (machine.is_off(), machine.refused, machine.wiped);
-            if member && (refused || gone) {
-                self.admin.replace(&mut self.sim, node);
-                continue;
-            }
-            let lost = member && self.sim.machines[at].lost;
-            if off && !refused && !gone && !lost {
-                self.sim.start(at);
-            }
-        }
     }
 
     /// Checks that the Kafka group settles, and that it survives a crash or a pause of its coordinator.
@@ -281,7 +292,7 @@ impl Run {
         let end = self.sim.time_us + HEALING_US;
         self.clients.kafka_group.mark();
         while !self.clients.kafka_group.is_settled() {
-            self.restart_machines();
+            restart_machines(&mut self.sim, &mut self.admin);
             let (group, targets) = (&mut self.clients.kafka_group, self.sim.running_members());
             check!("Kafka groups settle", self.sim.time_us < end, "{}", group.describe());
             group.run(&mut self.sim, &targets, false);

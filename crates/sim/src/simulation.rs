@@ -149,6 +149,7 @@ impl Simulation {
     /// Sets a clock to a wrong time, between two hours and ten days off.
     pub fn set_random_clock(&mut self, at: usize) {
         const HOUR_MS: i64 = 3_600_000;
+        self.counters.wrong_clocks += 1;
         let rng = &mut self.streams.faults;
         let off_ms = 2 * HOUR_MS + rng.below(238 * 3_600_000).cast_signed();
         self.machines[at].clock_offset_ms = if once_in(rng, 2) { off_ms } else { -off_ms };

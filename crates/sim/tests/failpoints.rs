@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hcube_core::failpoints::enable;
 use hcube_sim::injected_bug::InjectedBug;
-use hcube_sim::{Scenario, run};
+use hcube_sim::{Scenario, run, run_compacted};
 
 /// Number of seeds within which a bug must be found.
 const SEEDS: u64 = 300;
 
 /// The first seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
 fn find(bug: InjectedBug) -> Result<String, String> {
+    let fails = |seed, enabled| fails(seed, enabled, bug.needs_compaction());
     let found = (0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
     let (seed, failure) = found.ok_or_else(|| format!("not found in {SEEDS} seeds"))?;
     match fails(seed, None) {
@@ -22,11 +23,11 @@ fn find(bug: InjectedBug) -> Result<String, String> {
     }
 }
 
-fn fails(seed: u64, bug: Option<InjectedBug>) -> Option<String> {
+fn fails(seed: u64, bug: Option<InjectedBug>, is_compacted: bool) -> Option<String> {
     let scenario = Scenario { bug, ..Scenario::from_seed(seed) };
     let outcome = catch_unwind(|| {
         enable(bug.and_then(InjectedBug::failpoint));
-        run(&scenario)
+        if is_compacted { run_compacted(&scenario).trace } else { run(&scenario).trace }
     });
     outcome.err().map(|failure| what(failure.as_ref()))
 }

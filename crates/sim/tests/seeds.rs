@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hcube_sim::{FaultKind, RunReport, Scenario, run};
+use hcube_sim::{CompactionReport, FaultKind, RunReport, Scenario, run, run_compacted};
 
 /// Default number of seeds. `HCUBE_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 500;
@@ -13,7 +13,7 @@ fn seeds() -> u64 {
     std::env::var("HCUBE_SIM_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(SEEDS)
 }
 
-fn run_all(seeds: u64) -> Vec<RunReport> {
+fn run_all<R: Send>(seeds: u64, run: fn(&Scenario) -> R) -> Vec<R> {
     let next = AtomicU64::new(0);
     let reports = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -40,7 +40,7 @@ type Count = fn(&RunReport) -> u64;
 
 #[test]
 fn acknowledged_records_survive_all_faults() {
-    let reports = run_all(seeds());
+    let reports = run_all(seeds(), run);
     let sum = |of: fn(&RunReport) -> u64| reports.iter().map(of).sum::<u64>();
     let runs = reports.len() as u64;
     let per_seed = |of: fn(&RunReport) -> u64| sum(of) / runs.max(1);
@@ -154,10 +154,31 @@ fn acknowledged_records_survive_all_faults() {
 }
 
 #[test]
+fn compacted_topics_keep_their_tables_under_all_faults() {
+    let reports = run_all(seeds() / 2, run_compacted);
+    let sum = |of: fn(&CompactionReport) -> u64| reports.iter().map(of).sum::<u64>();
+    let counts = [
+        ("records", sum(|r| r.records)),
+        ("removed records", sum(|r| r.removed)),
+        ("steps", sum(|r| r.events.compaction_steps)),
+        ("tables of readers", sum(|r| r.tables)),
+        ("batches received by restoring replicas", sum(|r| r.events.received_batches)),
+        ("crashes", sum(|r| r.events.crashes)),
+        ("full disks", sum(|r| r.events.full)),
+    ];
+    let listed = counts.map(|(name, count)| format!("{count} {name}"));
+    println!("compaction: {} seeds; {}", reports.len(), listed.join(", "));
+    for (name, count) in counts {
+        assert!(count > 0, "there were no {name}");
+    }
+}
+
+#[test]
 fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);
         assert_eq!(run(&scenario), run(&scenario));
+        assert_eq!(run_compacted(&scenario), run_compacted(&scenario));
     }
     assert_ne!(
         run(&Scenario::from_seed(0)).trace,

@@ -144,10 +144,11 @@ async fn messages_that_are_not_delivered_return_to_their_group() {
     let broker = peer.with_topic(&topic).await;
     append_batch(&broker, &topic, 0, &batch(&["a"])).await.unwrap();
     let (groups, none) = (&peer.service.groups, &GroupAcks::default());
+    let cache = &peer.service.read_cache;
     let request = &PullGroup::new(1, 20_000, GroupAcks::default());
     let take = async |is_delivered: bool| {
         let take = |client: Arc<GroupClient>| async move {
-            let delivery = client.take(groups, request, none).await?;
+            let delivery = client.take((groups, cache), true, request, none).await?;
             let leased = delivery.leased.expect("a message");
             let lease = leased.lease();
             if is_delivered {

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_sim::{Scenario, run};
+use hcube_sim::{Scenario, run, run_compacted};
 
 /// Command line arguments.
 struct Args {
@@ -26,7 +26,8 @@ fn main() -> std::io::Result<()> {
     if let [seed] = &arguments[..]
         && let Ok(seed) = seed.parse()
     {
-        return writeln!(std::io::stdout(), "{:#?}", run(&Scenario::from_seed(seed)));
+        let scenario = Scenario::from_seed(seed);
+        return writeln!(std::io::stdout(), "{:#?}\n{:#?}", run(&scenario), run_compacted(&scenario));
     }
     match parse(&arguments) {
         Some(args) if !arguments.is_empty() => run_many(&args),
@@ -69,8 +70,9 @@ fn run_many(args: &Args) -> std::io::Result<()> {
                     if seed >= args.end {
                         break;
                     }
-                    match catch_unwind(AssertUnwindSafe(|| run(&Scenario::from_seed(seed)))) {
-                        Ok(report) => _ = commits.fetch_add(report.commits, Ordering::Relaxed),
+                    let scenario = Scenario::from_seed(seed);
+                    match catch_unwind(AssertUnwindSafe(|| (run(&scenario), run_compacted(&scenario)))) {
+                        Ok((report, _)) => _ = commits.fetch_add(report.commits, Ordering::Relaxed),
                         Err(_) => {
                             failed.store(true, Ordering::Relaxed);
                             print(&format!("seed {seed} failed; run it alone with `hcube-sim {seed}`"));

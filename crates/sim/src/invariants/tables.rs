@@ -1,0 +1,151 @@
+//! A compaction only removes what a later record replaces, and a deleted key never comes back.
+//!
+//! Readers may see records before their publisher does. So their observations are kept, and compared when the whole log is known.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use hcube_broker::request::StoredBatch;
+use hcube_broker::slot::CompactionDecision;
+use hcube_core::record::{Batch, Record};
+
+use super::check;
+
+/// Records with their offsets.
+pub(crate) type Records = Vec<(u64, Record)>;
+/// The value of each key.
+pub(crate) type Table = BTreeMap<Option<Bytes>, Bytes>;
+
+/// The records in batches from an offset on, and the offset after the last batch.
+pub(crate) fn records(from: u64, batches: &[StoredBatch]) -> (Records, u64) {
+    let (mut records, mut end) = (Vec::new(), from);
+    for stored in batches {
+        let batch = Batch::parse(stored.batch.clone()).expect("a batch that was read is valid");
+        let offsets = batch.deltas().map(|delta| stored.base_offset + u64::from(delta));
+        let all = offsets.zip(batch.records().expect("a batch that was read is valid"));
+        records.extend(all.filter(|(offset, _)| *offset >= from));
+        end = stored.base_offset + u64::from(batch.records_count());
+    }
+    (records, end)
+}
+
+pub(crate) fn apply(table: &mut Table, record: &Record) {
+    if record.has_null_value() {
+        table.remove(&record.key);
+    } else {
+        table.insert(record.key.clone(), record.value.clone());
+    }
+}
+
+/// The history of one compacted partition.
+#[derive(Default)]
+pub(crate) struct TableHistory {
+    /// All acknowledged records.
+    log: BTreeMap<u64, Record>,
+    /// The furthest decision that any replica has applied.
+    pub decision: CompactionDecision,
+    reads: Vec<(Range<u64>, Records, CompactionDecision)>,
+    /// The tables of readers, with the offset that they had reached.
+    tables: Vec<(u64, Table)>,
+}
+
+impl TableHistory {
+    pub fn acknowledge(&mut self, base_offset: u64, records: Vec<Record>) {
+        for (offset, record) in (base_offset..).zip(records) {
+            let before = self.log.insert(offset, record);
+            check!(
+                "the record at an offset never changes",
+                before.is_none(),
+                "offset {offset} was used twice"
+            );
+        }
+    }
+
+    pub fn observe_decision(&mut self, decision: CompactionDecision) {
+        self.decision.below = self.decision.below.max(decision.below);
+        self.decision.horizon = self.decision.horizon.max(decision.horizon);
+    }
+
+    /// These were all records in a range of offsets.
+    pub fn observe_read(&mut self, offsets: Range<u64>, records: Records) {
+        self.reads.push((offsets, records, self.decision));
+    }
+
+    /// A reader has this table after it has read up to the end.
+    pub fn observe_table(&mut self, end: u64, table: Table) {
+        self.tables.push((end, table));
+    }
+
+    /// The offset after the last acknowledged record.
+    pub fn end(&self) -> u64 {
+        self.log.last_key_value().map_or(0, |(offset, _)| offset + 1)
+    }
+
+    pub fn tables(&self) -> usize {
+        self.tables.len()
+    }
+
+    /// The records that are left once the furthest decision is carried out.
+    pub fn survivors(&self) -> Records {
+        let successors = self.successors();
+        let stays =
+            |(offset, _): &(&u64, &Record)| !self.may_be_removed(**offset, &successors, self.decision);
+        self.log.iter().filter(stays).map(|(offset, record)| (*offset, record.clone())).collect()
+    }
+
+    /// For each record that is replaced, the offset of the next one with its key.
+    fn successors(&self) -> BTreeMap<u64, u64> {
+        let mut last = BTreeMap::new();
+        let keyed = self.log.iter().filter_map(|(offset, record)| Some((*offset, record.key.as_ref()?)));
+        keyed.filter_map(|(offset, key)| Some((last.insert(key, offset)?, offset))).collect()
+    }
+
+    fn may_be_removed(
+        &self,
+        offset: u64,
+        successors: &BTreeMap<u64, u64>,
+        decision: CompactionDecision,
+    ) -> bool {
+        successors.get(&offset).is_some_and(|successor| *successor < decision.below)
+            || (offset < decision.horizon && self.log[&offset].has_null_value())
+    }
+
+    /// Compares all observations with the log. Call it when all publishes are acknowledged.
+    pub fn check(&self) {
+        check!(
+            "no duplicate records",
+            self.log.len() as u64 == self.end(),
+            "some offsets were never acknowledged"
+        );
+        let successors = self.successors();
+        for (offsets, records, decision) in &self.reads {
+            let mut records = records.iter().peekable();
+            for offset in offsets.clone() {
+                match records.next_if(|(read, _)| *read == offset) {
+                    Some((_, record)) => check!(
+                        "the record at an offset never changes",
+                        self.log.get(&offset) == Some(record),
+                        "offset {offset} changed"
+                    ),
+                    None => check!(
+                        "a compaction only removes replaced records and old tombstones",
+                        self.may_be_removed(offset, &successors, *decision),
+                        "offset {offset} was missing in {offsets:?} under {decision:?}"
+                    ),
+                }
+            }
+            check!("offsets rise", records.next().is_none(), "a read of {offsets:?} is out of order");
+        }
+        for (end, table) in &self.tables {
+            let mut expected = Table::new();
+            self.log.range(..end).for_each(|(_, record)| apply(&mut expected, record));
+            let wrong = table.keys().chain(expected.keys()).find(|key| table.get(key) != expected.get(key));
+            check!(
+                "a deleted key never comes back",
+                wrong.is_none(),
+                "at offset {end}, a reader has a wrong {wrong:?}"
+            );
+        }
+    }
+}

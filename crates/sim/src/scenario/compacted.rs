@@ -1,0 +1,354 @@
+//! The run of a compacted topic. Beside the usual faults, peers are away for longer than tombstones stay.
+
+use std::collections::BTreeMap;
+
+use hcube_broker::request::{StartPosition, TopicInfo, TopicRef};
+use hcube_broker::slot::PartitionState;
+use hcube_broker::{Answer, Error, Request, RequestId};
+use hcube_core::consumer_group::{GroupOrder, GroupSettings};
+use hcube_core::ids::{NodeId, ShardId, TopicId};
+use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
+use hcube_core::topic::{Retention, slot_of};
+
+use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
+use crate::admin::Administrator;
+use crate::clients::keyed::{HoleConsumer, KeyWriter, KeyedClient, KeyedContext, TOMBSTONE_MS, TableReader};
+use crate::clients::{pull, send_until_ok};
+use crate::convergence::differences;
+use crate::faults;
+use crate::invariants::access::set_quotas;
+use crate::invariants::tables::{self, Records, TableHistory};
+use crate::invariants::{check, violated};
+use crate::report::CompactionReport;
+use crate::simulation::Simulation;
+use crate::streams::{once_in, pick};
+
+const PARTITIONS: u16 = 3;
+/// Two partitions share a slot.
+const SLOTS: u16 = 2;
+const TIMEOUT_MS: u32 = 700;
+
+/// Runs a scenario with a compacted topic.
+///
+/// # Panics
+/// If an invariant is violated. The message contains its name.
+#[must_use]
+pub fn run_compacted(scenario: &Scenario) -> CompactionReport {
+    let mut run = CompactedRun::new(scenario);
+    run.chaos(2 * scenario.chaos_ms);
+    run.heal();
+    run.check()
+}
+
+/// A peer that is kept paused or off.
+#[derive(Clone, Copy)]
+struct Absence {
+    at: usize,
+    is_pause: bool,
+    until_us: u64,
+}
+
+struct CompactedRun {
+    sim: Simulation,
+    admin: Administrator,
+    topic: TopicRef,
+    /// With their partitions.
+    clients: Vec<(u16, KeyedClient)>,
+    /// The client of each request, and its timeout.
+    requests: BTreeMap<RequestId, (usize, u64)>,
+    histories: Vec<TableHistory>,
+    absence: Option<Absence>,
+}
+
+impl CompactedRun {
+    fn new(scenario: &Scenario) -> Self {
+        let mut sim = simulation(&Scenario { slots: SLOTS, ..scenario.clone() }, |setup| {
+            setup.meta.feature_level = crate::machine::NEW_LEVEL;
+            setup.config.retention_ticks = 3;
+            setup.config.compaction_step_bytes = 1 << 10;
+            setup.config.fetch_bytes = 2 << 10;
+        });
+        let topic = TopicRef { name: "table".parse().expect("valid"), id: TopicId(1), version: 2 };
+        let lag_ms = pick(&mut sim.streams.shape, &[100, 1_000, 4_000]).unwrap_or_default();
+        let annotations = [
+            (CLEANUP_POLICY, "compact".to_owned()),
+            (COMPACTED, "true".to_owned()),
+            (LAG_MAX, lag_ms.to_string()),
+            (TOMBSTONE_RETENTION, TOMBSTONE_MS.to_string()),
+        ];
+        let info = TopicInfo {
+            id: topic.id,
+            name: topic.name.clone(),
+            partitions: PARTITIONS,
+            retention: Retention::default(),
+            version: topic.version,
+            owner: String::new(),
+            groups: Vec::new(),
+        };
+        let annotations = annotations.map(|(name, value)| (name.to_owned(), value)).into();
+        send_until_ok(&mut sim, &Request::ChangeAccess(set_quotas()));
+        send_until_ok(&mut sim, &Request::PutTopic { topic: Box::new(info), is_new: true, annotations });
+        let mut clients = Vec::new();
+        for (number, order) in [GroupOrder::Partition, GroupOrder::None].into_iter().enumerate() {
+            let settings =
+                Some(GroupSettings { order, lease_ms: 1_500, attempts: 1_000, backoff_ms: vec![100] });
+            let name = format!("group-{number}").parse().expect("a valid name");
+            let put = Request::PutGroup { topic: topic.name.clone(), id: topic.id, name, settings };
+            let Answer::Topic(changed) = send_until_ok(&mut sim, &put) else {
+                violated("responses are correct", "no group")
+            };
+            for partition in 0..PARTITIONS {
+                clients.push((partition, KeyedClient::Writer(KeyWriter::new(number as u64))));
+                clients.push((partition, KeyedClient::Reader(TableReader::default())));
+                clients
+                    .push((partition, KeyedClient::Consumer(HoleConsumer::new(changed.groups[number].id))));
+            }
+        }
+        let histories = (0..PARTITIONS).map(|_| TableHistory::default()).collect();
+        Self {
+            sim,
+            admin: Administrator::default(),
+            topic,
+            clients,
+            requests: BTreeMap::new(),
+            histories,
+            absence: None,
+        }
+    }
+
+    fn shard(&self, partition: u16) -> ShardId {
+        slot_of(&self.topic.name, partition, SLOTS).into()
+    }
+
+    /// The state of a partition on each running peer that has it.
+    fn states(&self, partition: u16) -> impl Iterator<Item = &PartitionState> {
+        let (shard, id) = (self.shard(partition), (self.topic.id, partition));
+        self.sim.machines.iter().filter_map(move |machine| machine.peer()?.slot(shard)?.partition(id))
+    }
+
+    fn client(&mut self, number: usize) -> (&mut KeyedClient, KeyedContext<'_>) {
+        let (partition, client) = &mut self.clients[number];
+        let history = &mut self.histories[usize::from(*partition)];
+        let (rng, now_us) = (&mut self.sim.streams.clients, self.sim.time_us);
+        (client, KeyedContext { topic: &self.topic, partition: *partition, history, rng, now_us })
+    }
+
+    /// Sends a request for each idle client.
+    fn send_all(&mut self, targets: &[usize], writes: bool) {
+        self.requests.retain(|_, (_, timeout_at_us)| *timeout_at_us > self.sim.time_us);
+        for number in 0..self.clients.len() {
+            if self.requests.values().all(|(busy, _)| *busy != number) {
+                self.send(number, targets, writes);
+            }
+        }
+    }
+
+    fn send(&mut self, number: usize, targets: &[usize], writes: bool) {
+        let (client, mut context) = self.client(number);
+        let Some((request, at)) = client.request(&mut context, writes).zip(pick(context.rng, targets)) else {
+            return;
+        };
+        let id = self.sim.send_request(at, request, TIMEOUT_MS);
+        self.requests.insert(id, (number, self.sim.time_us + 1_000 * u64::from(TIMEOUT_MS) + 100_000));
+    }
+
+    fn run_for(&mut self, us: u64) {
+        let until = self.sim.time_us + us;
+        while self.sim.step(until) {
+            for partition in 0..PARTITIONS {
+                for decision in
+                    self.states(partition).map(|state| state.compaction().decision).collect::<Vec<_>>()
+                {
+                    self.histories[usize::from(partition)].observe_decision(decision);
+                }
+            }
+            for (id, reply) in std::mem::take(&mut self.sim.replies) {
+                match (self.requests.remove(&id), reply.result) {
+                    (Some((number, _)), Ok(answer)) => {
+                        let (client, mut context) = self.client(number);
+                        client.handle_answer(&mut context, answer);
+                    }
+                    (Some(_), Err(error)) => check!(
+                        "responses are correct",
+                        error.is_transient() || error == Error::StateFull,
+                        "a request failed: {error}"
+                    ),
+                    (None, result) => _ = self.admin.handle_result(&mut self.sim, id, result),
+                }
+            }
+        }
+    }
+
+    fn chaos(&mut self, duration_ms: u64) {
+        let end = self.sim.time_us + 1_000 * duration_ms;
+        while self.sim.time_us < end {
+            let targets = known_machines(&self.sim);
+            if once_in(&mut self.sim.streams.admin, 40) {
+                self.admin.start_random_operation(&mut self.sim, std::slice::from_ref(&self.topic.name));
+            }
+            self.admin.run(&mut self.sim, &targets);
+            if once_in(&mut self.sim.streams.faults, 25) {
+                faults::inject(&mut self.sim, &mut self.admin);
+            }
+            self.keep_away();
+            self.send_all(&targets, true);
+            let pause = 10_000 + self.sim.streams.clients.below(100_000);
+            self.run_for(pause);
+        }
+    }
+
+    /// Begins, continues or ends the absence of one peer. Its end also ends most other faults, so that the peer catches up.
+    fn keep_away(&mut self) {
+        let sim = &mut self.sim;
+        match self.absence {
+            Some(Absence { at, is_pause: true, until_us }) if sim.time_us < until_us => {
+                sim.machines[at].paused = true
+            }
+            Some(Absence { at, until_us, .. }) if sim.time_us < until_us => sim.switch_off(at),
+            Some(_) => {
+                self.absence = None;
+                sim.network.repair();
+                for at in 0..sim.machines.len() {
+                    sim.machines[at].paused = false;
+                    sim.machines[at].disk.set_capacity(None);
+                    if faults::is_down(sim, at) {
+                        sim.start(at);
+                    }
+                }
+            }
+            None if once_in(&mut sim.streams.faults, 40) => {
+                let running = sim.running_members();
+                let rng = &mut sim.streams.faults;
+                let until_us = sim.time_us + rng.below(5_000 * TOMBSTONE_MS);
+                self.absence =
+                    pick(rng, &running).map(|at| Absence { at, is_pause: once_in(rng, 2), until_us });
+            }
+            None => {}
+        }
+    }
+
+    /// Ends the faults, and waits until all is compacted and consumed.
+    fn heal(&mut self) {
+        self.sim.heal();
+        self.admin.finish(&self.sim);
+        let end = self.sim.time_us + HEALING_US;
+        loop {
+            restart_machines(&mut self.sim, &mut self.admin);
+            let mut open = differences(&self.sim);
+            open.extend((0..PARTITIONS).filter_map(|partition| self.unfinished(partition)));
+            if open.is_empty() && self.admin.unfinished().is_empty() {
+                return;
+            }
+            check!("the cluster recovers", self.sim.time_us < end, "{open:?}; {:?}", self.admin.unfinished());
+            let targets = self.sim.running_members();
+            self.send_all(&targets, false);
+            self.admin.run(&mut self.sim, &targets);
+            self.run_for(100_000);
+        }
+    }
+
+    fn unfinished(&self, partition: u16) -> Option<String> {
+        let clients = || self.clients.iter().filter(|(of, _)| *of == partition).map(|(_, client)| client);
+        if clients().any(KeyedClient::is_writing) {
+            return Some(format!("a publish to partition {partition} is not acknowledged"));
+        }
+        let (shard, end) = (self.shard(partition), self.histories[usize::from(partition)].end());
+        // After a jump of the clocks, nothing counts as old for a day.
+        let may_wait = self.sim.counters.wrong_clocks > 0;
+        let is_done = |state: &PartitionState| {
+            let decision = state.compaction().decision;
+            let is_decided = may_wait || (decision.below, decision.horizon) == (end, end.saturating_sub(1));
+            let is_consumed = |client: &KeyedClient| match client {
+                KeyedClient::Consumer(consumer) => {
+                    state.group(consumer.group).map_or(0, |group| group.oldest_unfinished()) == end
+                }
+                _ => true,
+            };
+            is_decided && !state.has_compaction_work() && clients().all(is_consumed)
+        };
+        let peers = self.sim.running_members().into_iter().filter_map(|at| self.sim.machines[at].peer());
+        let mut states = peers.filter_map(|peer| peer.slot(shard)?.partition((self.topic.id, partition)));
+        let behind = states.find(|state| !is_done(state))?;
+        Some(format!(
+            "partition {partition} ends at {end}: {:?}, {:?}",
+            behind.compaction(),
+            behind.groups().collect::<Vec<_>>()
+        ))
+    }
+
+    fn check(mut self) -> CompactionReport {
+        let mut report = CompactionReport::default();
+        for partition in 0..PARTITIONS {
+            self.histories[usize::from(partition)].check();
+            let survivors = self.check_replicas(partition);
+            for (_, client) in self.clients.iter().filter(|(of, _)| *of == partition) {
+                let KeyedClient::Consumer(consumer) = client else { continue };
+                let missed = survivors
+                    .iter()
+                    .map(|(offset, _)| offset)
+                    .find(|offset| !consumer.delivered.contains(offset));
+                check!(
+                    "consumer groups finish every record",
+                    missed.is_none(),
+                    "record {missed:?} was never delivered"
+                );
+            }
+            let history = &self.histories[usize::from(partition)];
+            report.records += history.end();
+            report.removed += history.end() - survivors.len() as u64;
+            report.tables += history.tables() as u64;
+        }
+        CompactionReport { trace: self.sim.trace(), events: self.sim.counters, ..report }
+    }
+
+    /// Waits until each replica has exactly the records that the decision leaves, and counts them right. Returns those.
+    fn check_replicas(&mut self, partition: u16) -> Records {
+        let placement =
+            self.sim.newest_meta().placement_of(self.shard(partition)).expect("every slot is placed").clone();
+        let end = self.sim.time_us + HEALING_US / 8;
+        loop {
+            let contents: Vec<_> =
+                placement.replicas().map(|replica| self.read_replica(partition, replica.node)).collect();
+            self.run_for(1_000);
+            let survivors = self.histories[usize::from(partition)].survivors();
+            let counted = |at: usize| {
+                let slot = self.sim.machines[at].peer()?.slot(self.shard(partition))?;
+                Some(slot.partition((self.topic.id, partition))?.messages(&(0..u64::MAX)))
+            };
+            let counts: Vec<u64> = self.sim.running_members().into_iter().filter_map(counted).collect();
+            let wrong = contents.iter().find(|content| content.as_ref() != Some(&survivors));
+            if wrong.is_none() && counts.iter().all(|count| *count == survivors.len() as u64) {
+                return survivors;
+            }
+            let offsets = |records: &Records| records.iter().map(|(offset, _)| *offset).collect::<Vec<_>>();
+            check!(
+                if wrong.is_some() { "compacted replicas are equal" } else { "counts of messages are true" },
+                self.sim.time_us < end,
+                "partition {partition} has {:?} instead of {:?}, and the counts {counts:?}",
+                wrong.map(|wrong| wrong.as_ref().map(offsets)),
+                offsets(&survivors)
+            );
+            self.run_for(1_000_000);
+        }
+    }
+
+    /// All records of one replica. `None` if a read fails.
+    fn read_replica(&mut self, partition: u16, node: NodeId) -> Option<Records> {
+        let (mut all, mut next) = (Vec::new(), 0);
+        loop {
+            let request = pull(&self.topic, partition, StartPosition::Offset(next), 0, Some(node));
+            let id = self.sim.send_request(self.sim.machine_of_node(node)?, request, TIMEOUT_MS);
+            let until = self.sim.time_us + 1_000_000;
+            while !self.sim.replies.contains_key(&id) && self.sim.step(until) {}
+            let Ok(Answer::Pulled { batches, .. }) = self.sim.replies.remove(&id)?.result else {
+                return None;
+            };
+            let (records, end) = tables::records(next, &batches);
+            if end == next {
+                return Some(all);
+            }
+            all.extend(records);
+            next = end;
+        }
+    }
+}
