@@ -1,6 +1,6 @@
 // The content of messages as people can read it: text, JSON laid out, or bytes.
 
-import { hasNullValue } from "./headers.js";
+import { hasNullValue, isTombstone } from "./headers.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
 /** @typedef {{ kind: "key" | "string" | "number" | "word" | "sign", text: string }} Token */
@@ -55,7 +55,7 @@ export function bytesText(base64) {
  * @param {Message} message
  */
 export function oneLine(message) {
-  const value = hasNullValue(message) ? "null" : preview(message).map(({ text }) => text).join("") || "empty";
+  const value = isTombstone(message) ? "(key deleted)" : hasNullValue(message) ? "null" : preview(message).map(({ text }) => text).join("") || "empty";
   return `${keyText(message) ?? ""}  ${value}`.trim().slice(0, PREVIEW_LENGTH);
 }
 

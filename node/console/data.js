@@ -1,6 +1,7 @@
 // The data about peers and topics that several views share. It is read as long as the page is open.
 
 import { get, request } from "./api.js";
+import { mayHaveHoles } from "./holes.js";
 import { Poll } from "./poll.js";
 import { INTERNAL_TOPIC, topicRows } from "./topic-figures.js";
 
@@ -17,7 +18,8 @@ export const topics = new Poll(async (_, last) => {
   let after = "";
   do {
     const page = await get(`/v1/topics?offsets=true${after && `&after=${encodeURIComponent(after)}`}`);
-    pages.push(page.topics);
+    const compactions = new Map(Object.entries(page.compaction ?? {}));
+    pages.push(page.topics.map((/** @type {{ name: string }} */ topic) => ({ ...topic, compaction: compactions.get(topic.name) })));
     after = page.next ?? "";
   } while (after);
   return topicRows(pages.flat(), last, performance.now());
@@ -42,6 +44,11 @@ cluster.whenRead = () => {
 /** The topics of users, in their natural order. */
 export function userTopics() {
   return [...(topics.value?.values() ?? [])].filter(({ name }) => name !== INTERNAL_TOPIC);
+}
+
+/** Whether a topic is compacted, or was. @param {string} topic */
+export function hasHoles(topic) {
+  return mayHaveHoles(topics.value?.get(topic));
 }
 
 /** The partitions of a topic that have no leader. @param {string} topic */

@@ -38,7 +38,7 @@ export function isDialogOpen() {
  * @param {string} question.title
  * @param {() => import("./dom.js").Child} question.text
  * @param {string} question.action
- * @param {() => Promise<unknown>} question.run
+ * @param {(isOpen: () => boolean) => Promise<unknown>} question.run
  * @param {() => boolean} [question.isReady] whether the fields allow the action
  * @param {boolean} [question.isDangerous]
  */
@@ -52,7 +52,7 @@ export function ask({ title, text, action, run, isReady = () => true, isDangerou
     [isRunning, error] = [true, ""];
     redraw();
     try {
-      await run();
+      await run(() => content === draw);
       if (content === draw) closeDialog();
     } catch (failed) {
       [isRunning, error] = [false, /** @type {Error} */ (failed).message];

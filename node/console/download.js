@@ -78,7 +78,7 @@ export function download(selection) {
     const isPart = !isRunning && (error !== null || !read?.isComplete);
     return [
       h("h2", {}, `Download messages of ${selection.topic}`),
-      h("p", { role: "status" }, read ? `${count(found)} found in ${count(read.scanned)} of ${counted(read.total, "message")}, ${bytes(size)}` : "Reading ..."),
+      h("p", { role: "status" }, read ? `${count(found)} found in ${count(read.scanned)} of ${read.isEstimate ? "about " : ""}${counted(read.total, "message")}, ${bytes(size)}` : "Reading ..."),
       h("progress", { max: read?.total || 1, value: read?.scanned ?? 0, "aria-label": "Searched messages" }),
       downNotice(down, "Their messages are missing in the file."),
       error && failure(error),

@@ -36,7 +36,7 @@ export function draftOf(message) {
 }
 
 /** @param {string} text */
-function encodeBase64(text) {
+export function encodeBase64(text) {
   return btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 }
 

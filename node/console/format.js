@@ -52,6 +52,11 @@ export function retentionText({ age_ms: age, bytes: size }) {
   return limits.filter(Boolean).join(", ") || "forever";
 }
 
+/** What a topic keeps. @param {Pick<import("./types.d.ts").Topic, "retention" | "compaction">} topic */
+export function keptText({ retention, compaction }) {
+  return retentionText(retention) + (compaction?.mode === "on" ? ", compacted" : "");
+}
+
 /** @param {number} perSecond */
 export function rate(perSecond) {
   if (perSecond <= 0) return "0/s";

@@ -1,5 +1,6 @@
 // The tables in the view of a consumer group: members, deliveries and partitions.
 
+import { hasHoles } from "./data.js";
 import { h } from "./dom.js";
 import { count, duration } from "./format.js";
 import { nextOffset } from "./lag.js";
@@ -58,6 +59,12 @@ export function deliveryTable(group, rows, readAt) {
 export function partitionTable({ topic, kind, partitions: rows }) {
   /** @param {Partition} row */
   const waiting = ({ lag, without_commit: withoutCommit }) => lag ?? withoutCommit ?? 0;
+  /** @param {Partition} row */
+  const next = (row) => (kind === "kafka" ? nextOffset(row, hasHoles(topic)) : row.position ?? 0);
+  /** In a compacted topic, the position may have no message. The list from there on begins with the next one. @param {Partition} row */
+  const nextLink = (row) => (hasHoles(topic)
+    ? h("a", { href: address(["topics", topic], { partition: row.partition, offset: next(row) }) }, `from ${row.partition}:${next(row)}`)
+    : messageLink(topic, row.partition, next(row)));
   const most = rows.reduce((largest, row) => Math.max(largest, waiting(row)), 1);
   /** @type {import("./table.js").Column<Partition>[]} */
   const columns = [
@@ -65,7 +72,7 @@ export function partitionTable({ topic, kind, partitions: rows }) {
     { title: "Behind", isNumber: true, value: waiting, cell: (row) => h("span", { class: "rate" },
       h("progress", { max: most, value: waiting(row), "aria-label": `Lag of partition ${row.partition}` }),
       h("span", {}, row.position === undefined ? `no commit, ${count(waiting(row))} stored` : count(waiting(row)))) },
-    { title: "Next message", isNumber: true, value: nextOffset, cell: (row) => (waiting(row) > 0 ? messageLink(topic, row.partition, kind === "kafka" ? nextOffset(row) : row.position ?? 0) : "–") },
+    { title: "Next message", isNumber: true, value: next, cell: (row) => (waiting(row) > 0 ? nextLink(row) : "–") },
     { title: "End", isNumber: true, isMinor: true, value: ({ high_watermark: end }) => end, cell: ({ high_watermark: end }) => count(end) },
     { title: "Oldest waits", isNumber: true, isMinor: true, value: ({ lag, lag_seconds: age = 0 }) => (lag ? age : 0), cell: ({ lag, lag_seconds: age = 0 }) => (lag ? duration(age) : "–") },
   ];

@@ -2,14 +2,14 @@
 
 import { get, inParallel } from "./api.js";
 import { oneLine } from "./content.js";
-import { downPartitions } from "./data.js";
+import { downPartitions, hasHoles } from "./data.js";
 import { h } from "./dom.js";
 import { count, counted, duration, time } from "./format.js";
 import { allGroups, fromKafka, keyOf, refreshGroups } from "./group-data.js";
 import { decideDead, groupPath, rewind } from "./group-dialogs.js";
 import { deliveryTable, memberTable, messageLink, nextStep, partitionTable } from "./group-tables.js";
 import { StuckPartitions, addSample, catchUp, failedBlockers } from "./lag.js";
-import { readMessage } from "./message.js";
+import { readFrom } from "./message.js";
 import { empty, figures, notices, unknown } from "./parts.js";
 import { Poll } from "./poll.js";
 import { may } from "./rights.js";
@@ -18,7 +18,7 @@ import { downNotice } from "./topic-heading.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
 /** @typedef {import("./types.d.ts").Delivery} Delivery */
-/** @typedef {import("./lag.js").Blocker & { line: string }} Blocker */
+/** @typedef {import("./lag.js").Blocker & { line: string, stored: number }} Blocker `stored` is the offset of its message */
 /**
  * @typedef {object} Details
  * @property {Group} group
@@ -30,6 +30,7 @@ import { downNotice } from "./topic-heading.js";
 
 /** Blocking messages that are read and shown. */
 const BLOCKERS_MAX = 10;
+const REMOVED = "(no longer stored, so the next attempt skips it)";
 
 /** @type {Pick<Group, "kind" | "topic" | "group">} */
 let shown = { topic: "", group: "" };
@@ -45,10 +46,14 @@ const details = new Poll(async (signal, last) => {
   const at = performance.now();
   const isOpen = group.in_flight + group.retrying > 0;
   const deliveries = isOpen ? await get(groupPath(shown, "/deliveries"), signal).then((list) => list.deliveries, (error) => error) : [];
-  const found = kind === "kafka" ? stuck.update(group, at) : failedBlockers(group, Array.isArray(deliveries) ? deliveries : []);
+  const found = kind === "kafka" ? stuck.update(group, at, hasHoles(topic)) : failedBlockers(group, Array.isArray(deliveries) ? deliveries : []);
   const blockers = await inParallel(found.slice(0, BLOCKERS_MAX), async (blocker) => {
     const known = last?.blockers.find(({ partition, offset }) => partition === blocker.partition && offset === blocker.offset);
-    return { ...blocker, line: known?.line || await readMessage(topic, blocker).then(oneLine, () => "") };
+    if (known?.line && !hasHoles(topic)) return { ...known, ...blocker };
+    // A compaction can remove the message at any time. A Kafka consumer then gets the next one.
+    const message = await readFrom(topic, blocker).catch(() => undefined);
+    if (message && message.offset !== blocker.offset && kind !== "kafka") return { ...blocker, line: REMOVED, stored: blocker.offset };
+    return { ...blocker, line: message ? oneLine(message) : "", stored: message?.offset ?? blocker.offset };
   });
   const samples = last?.samples ?? allGroups().find((one) => keyOf(one) === keyOf(group))?.samples ?? [];
   return { group, samples: addSample(samples, group, at), deliveries, blockers, blocked: found.length };
@@ -72,7 +77,7 @@ function blockerCard({ group, blockers, blocked }) {
   const isKafka = group.kind === "kafka";
   return h("section", { class: "card dead blocked" },
     h("h2", {}, `${counted(blocked, "partition")} ${isKafka ? "without progress" : "blocked"}`),
-    h("ul", {}, blockers.map(({ partition, offset, delivery, line }) => h("li", { key: partition },
+    h("ul", {}, blockers.map(({ partition, stored: offset, delivery, line }) => h("li", { key: partition },
       h("div", {},
         h("p", { class: "reason" }, delivery
           ? `${delivery.count > 1 ? `It is the first of ${count(delivery.count)} messages that failed` : "It failed"} ${counted(delivery.failures, "time")}. ${nextStep(delivery, group, details.at)}.`
@@ -87,7 +92,7 @@ function deadCard(group) {
   if (group.dead === 0) return null;
   if (dead.error) return notices([`The dead messages cannot be read: ${dead.error.message}.`]);
   const list = dead.value;
-  if (!list?.messages.length) return null;
+  if (!list?.total) return null;
   const isAllowed = may("subscribe", group.topic);
   return h("section", { class: "card dead" },
     h("div", { class: "heading" }, h("h2", {}, counted(list.total, "dead message")),
@@ -99,7 +104,9 @@ function deadCard(group) {
         messageLink(group.topic, message.partition, message.offset),
         h("small", {}, ` ${time(message.dead_since_ms)}  `, h("bdi", {}, oneLine(message)))),
       isAllowed && h("button", { type: "button", onclick: () => decideDead(group, "retry", message, changed) }, "Again")))),
-    list.total > list.messages.length && h("p", { class: "hint" }, `The oldest ${count(list.messages.length)} are shown.`));
+    list.total > list.messages.length && h("p", { class: "hint" },
+      list.messages.length > 0 && `The oldest ${count(list.messages.length)} are shown. `,
+      hasHoles(group.topic) && "Those that a compaction has removed are counted, but cannot be shown."));
 }
 
 /** @param {Details} read */

@@ -15,6 +15,11 @@ export function hasNullValue({ value, headers }) {
   return value === "" && Object.hasOwn(headers, NULL_VALUE);
 }
 
+/** Whether a message deletes its key. @param {Message} message */
+export function isTombstone(message) {
+  return hasNullValue(message) && (message.key ?? message.key_base64) !== undefined;
+}
+
 /**
  * The time that a Kafka producer gave the message, in milliseconds.
  * @param {Message} message

@@ -1,17 +1,24 @@
 // Reads the stored messages of several partitions in the order of time: backwards from their ends, or forwards from their starts.
 
 import { inParallel, messagesPath, request } from "./api.js";
+import { messagesIn } from "./holes.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
-/** The offsets from `start` to before `end`. @typedef {{ partition: number, start: number, end: number }} Range */
+/** @typedef {import("./holes.js").Range} Range */
+/** What is left of a partition. `read` has the messages that were read and not taken yet, the next one last. @typedef {Range & { read: Message[] }} Source */
 /**
- * What is left of a partition. `read` has the messages that were read and not taken yet, the next one last.
- * @typedef {Range & { read: Message[] }} Source
+ * @typedef {object} Progress
+ * @property {number} expected the messages of the whole range
+ * @property {number} fetched the messages that were read
+ * @property {number} span the offsets of the next step backwards. It grows where few of them have a message
+ * @property {number} crowded a step backwards to this offset has found too many messages
  */
 
 /** Messages of one request. With many partitions, requests do not become smaller than this share of the wanted messages. */
 const READ_MIN = 20;
 const SHARES_MAX = 32;
+/** A step backwards that finds few messages makes the next one this many times longer. */
+const SPAN_GROWTH = 4;
 /** Bytes of one response. */
 const RESPONSE_BYTES_MAX = 4 << 20;
 /** A replica may get a message a moment after its leader. A read waits so long for it, in milliseconds. */
@@ -60,9 +67,18 @@ export class History {
   constructor(topic, ranges, isForward = false) {
     this.topic = topic;
     this.isForward = isForward;
-    /** @type {Source[]} */
-    this.sources = ranges.map((range) => ({ ...range, read: [] }));
-    this.total = ranges.reduce((sum, { start, end }) => sum + end - start, 0);
+    /** @type {(Source & Progress)[]} */
+    this.sources = ranges.map((range) => ({ ...range, read: [], expected: messagesIn(range), fetched: 0, span: 0, crowded: Infinity }));
+  }
+
+  /** The messages of all ranges. */
+  get total() {
+    return this.sources.reduce((sum, { start, end, expected, fetched }) => sum + (end > start ? Math.max(expected, fetched) : fetched), 0);
+  }
+
+  /** Whether `total` may still change, because a compacted partition was not read completely. */
+  get isEstimate() {
+    return this.sources.some(({ start, end, holes }) => holes && end > start);
   }
 
   get isComplete() {
@@ -82,43 +98,70 @@ export class History {
       const empty = this.sources.filter(({ read, start, end }) => read.length === 0 && end > start);
       if (taken.length >= limit || empty.length === 0) break;
       const size = Math.max(READ_MIN, Math.ceil((limit * 1.5) / Math.min(this.sources.length, SHARES_MAX)));
-      await inParallel(empty, (source) => this.#read(source, size));
+      await inParallel(empty, (source) => (this.isForward ? this.#readForward(source, size) : this.#readBackward(source, size)));
     }
     this.scanned += taken.length;
     return taken;
   }
 
+  /** @param {Source & Progress} source @param {number} size */
+  async #readForward(source, size) {
+    const { read, next } = await this.#read(source, source.start, size, size);
+    source.read = read.reverse();
+    source.fetched += read.length;
+    source.start = next;
+  }
+
   /**
-   * Reads the next `size` messages of a source.
-   * @param {Source} source
+   * Peers only read forwards. So this reads the last offsets of a source, as many as should have `size` messages.
+   * @param {Source & Progress} source
    * @param {number} size
    */
-  async #read(source, size) {
-    const first = this.isForward ? source.start : Math.max(source.start, source.end - size);
-    const end = this.isForward ? Math.min(source.end, first + size) : source.end;
+  async #readBackward(source, size) {
+    const span = Math.max(size, source.crowded < source.end ? Math.ceil((source.end - source.crowded) / 2) : source.span);
+    const first = Math.max(source.start, source.end - span);
+    const { read, next } = await this.#read(source, first, size, 2 * size);
+    if (next < source.end) {
+      source.crowded = next;
+      return;
+    }
+    source.read = read;
+    source.fetched += read.length;
+    source.end = first;
+    source.span = 2 * read.length < size ? span * SPAN_GROWTH : span;
+  }
+
+  /**
+   * Reads from an offset to the end of a source, or until there are enough messages. Returns them, and the offset to continue at.
+   * @param {Source & Progress} source
+   * @param {number} first
+   * @param {number} size the messages of one request
+   * @param {number} enough
+   */
+  async #read(source, first, size, enough) {
+    const { partition, end } = source;
     /** @type {Message[]} */
     const read = [];
+    let from = first;
     // A response with large messages has fewer than requested.
-    for (let from = first; from < end; ) {
-      const path = messagesPath(this.topic, { partition: source.partition, from, limit: end - from, max_bytes: RESPONSE_BYTES_MAX, wait: WAIT_MS });
+    while (from < end && read.length < enough) {
+      const path = messagesPath(this.topic, { partition, from, limit: Math.min(size, end - from), max_bytes: RESPONSE_BYTES_MAX, wait: WAIT_MS });
       try {
         /** @type {{ messages: Message[] }} */
         const { messages } = await (await request(path, { signal: this.#abort.signal })).json();
-        if (messages.length === 0) throw new Error(`partition ${source.partition} did not return its message ${from}`);
+        if (messages.length === 0) throw new Error(`partition ${partition} did not return its message ${from}`);
         read.push(...messages.filter(({ offset }) => offset < end));
         from = messages[messages.length - 1].offset + 1;
       } catch (error) {
         // Retention or a purge has deleted messages meanwhile.
         const start = /** @type {any} */ (error).problem?.start_offset;
         if (!(start > from)) throw error;
-        this.total -= Math.min(start, source.end) - source.start - read.length;
+        source.expected -= messagesIn({ ...source, start: this.isForward ? from : source.start, end: Math.min(start, end) });
         from = start;
         source.start = start;
       }
     }
-    source.read = this.isForward ? read.reverse() : read;
-    if (this.isForward) source.start = Math.max(source.start, end);
-    else source.end = first;
+    return { read, next: from };
   }
 
   /**

@@ -3,7 +3,7 @@
 import { duration, rate } from "./format.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
-/** @typedef {{ at: number, lag: number, published: number }} Sample the lag and the end of the topic at a time in milliseconds */
+/** @typedef {{ at: number, lag: number, published: number, positions: number }} Sample the lag, the end of the topic and the sum of the positions at a time in milliseconds */
 /** @typedef {{ partition: number, offset: number, delivery?: import("./types.d.ts").Delivery }} Blocker */
 
 /** Samples that are compared, one every two seconds. */
@@ -14,16 +14,20 @@ const STUCK_MS = 15_000;
 const KEEPS_UP_SECONDS = 5;
 
 /**
- * Adds a sample. A rewind or a retry of dead messages raises the lag without a publish, so the measurement begins again.
+ * Adds a sample. A rewind or a retry of dead messages raises the lag without a publish, and a compaction lowers it
+ * without a consumer. The measurement then begins again.
  * @param {Sample[]} samples
- * @param {Pick<Group, "lag" | "partitions">} group
+ * @param {Pick<Group, "lag" | "partitions"> & Partial<Group>} group
  * @param {number} at
  */
-export function addSample(samples, { lag, partitions }, at) {
+export function addSample(samples, { lag, partitions, in_flight: inFlight, retrying }, at) {
   const published = partitions.reduce((sum, { high_watermark: end }) => sum + end, 0);
+  const positions = partitions.reduce((sum, { position }) => sum + (position ?? 0), 0);
   const last = samples.at(-1);
-  const hasJumped = last !== undefined && lag - last.lag > published - last.published;
-  return [...(hasJumped ? [] : samples), { at, lag, published }].slice(-SAMPLES_MAX);
+  const finished = last ? last.lag - lag + published - last.published : 0;
+  const isIdle = inFlight === 0 && retrying === 0 && positions === last?.positions;
+  const hasJumped = finished < 0 || (finished > 0 && isIdle);
+  return [...(hasJumped ? [] : samples), { at, lag, published, positions }].slice(-SAMPLES_MAX);
 }
 
 /**
@@ -62,8 +66,13 @@ export function failedBlockers({ order, partitions }, deliveries) {
   return first.map((delivery) => ({ partition: delivery.partition, offset: delivery.offset, delivery }));
 }
 
-/** The offset of the next message of a group in a partition. @param {Group["partitions"][number]} partition */
-export function nextOffset({ high_watermark: end, position, lag, without_commit: withoutCommit }) {
+/**
+ * The offset of the next message of a group in a partition. With holes, the message may have a later one.
+ * @param {Group["partitions"][number]} partition
+ * @param {boolean} hasHoles
+ */
+export function nextOffset({ high_watermark: end, position, lag, without_commit: withoutCommit }, hasHoles) {
+  if (hasHoles) return (lag ?? withoutCommit) ? position ?? 0 : end;
   // Retention may have deleted the message at the position.
   return Math.max(position ?? 0, end - (lag ?? withoutCommit ?? 0));
 }
@@ -76,13 +85,15 @@ export class StuckPartitions {
   /**
    * @param {Group} group
    * @param {number} at
+   * @param {boolean} [hasHoles]
    * @returns {Blocker[]}
    */
-  update({ partitions }, at) {
-    const behind = partitions.filter((one) => one.consumer !== undefined && nextOffset(one) < one.high_watermark);
+  update({ partitions }, at, hasHoles = false) {
+    const behind = partitions.filter((one) => one.consumer !== undefined && nextOffset(one, hasHoles) < one.high_watermark);
     this.#waiting = new Map(behind.map((one) => {
       const before = this.#waiting.get(one.partition);
-      return [one.partition, before?.offset === nextOffset(one) ? before : { offset: nextOffset(one), since: at }];
+      const offset = nextOffset(one, hasHoles);
+      return [one.partition, before?.offset === offset ? before : { offset, since: at }];
     }));
     return [...this.#waiting].filter(([, { since }]) => at - since >= STUCK_MS).map(([partition, { offset }]) => ({ partition, offset }));
   }

@@ -4,7 +4,8 @@ import { get, messagesPath } from "./api.js";
 import { bytesText, decodeBase64, hexDump, keyText, layoutJson, visible } from "./content.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, duration, fullTime, shellWord } from "./format.js";
-import { hasNullValue, ownHeaders, producerTime } from "./headers.js";
+import { hasNullValue, isTombstone, ownHeaders, producerTime } from "./headers.js";
+import { History } from "./history.js";
 import { command, copyButton } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { may } from "./rights.js";
@@ -26,6 +27,8 @@ let position = null;
 /** @type {Message | null} */
 let message = null;
 let failure = "";
+/** The offsets of the messages before and after it in a compacted topic, once they were requested. @type {{ before: number, after: number } | null} */
+let neighbours = null;
 
 /**
  * Chooses the message to show. It is read unless the page has it.
@@ -37,6 +40,7 @@ export function showMessage(name, chosen, loaded) {
   const isSame = name === topic && chosen?.partition === position?.partition && chosen?.offset === position?.offset;
   if (isSame) return;
   [topic, position, failure] = [name, chosen, ""];
+  neighbours = null;
   message = loaded.find(({ partition, offset }) => partition === chosen?.partition && offset === chosen.offset) ?? null;
   if (chosen && !message) read(name, chosen);
 }
@@ -54,7 +58,31 @@ export async function readMessage(name, { partition, offset }) {
       return { messages: [], high_watermarks: [{ high_watermark: error.problem.high_watermark }] };
     });
   if (messages[0]?.offset === offset) return messages[0];
+  if (messages.length > 0) throw new Error("Compaction has removed this message: its key has a newer value, or was deleted.");
   throw new Error(offset >= (end?.high_watermark ?? 0) ? "There is no message at this position yet." : "This message is no longer stored: it was deleted, or retention has removed it.");
+}
+
+/**
+ * The first stored message at a position or after it.
+ * @param {string} name
+ * @param {Position} at
+ * @returns {Promise<Message | undefined>}
+ */
+export async function readFrom(name, { partition, offset }) {
+  /** @param {number | string} from */
+  const pull = (from) => get(messagesPath(name, { partition, from, limit: 1 }));
+  const { messages } = await pull(offset).catch((error) => (error.problem?.start_offset > offset ? pull("earliest") : Promise.reject(error)));
+  return messages[0];
+}
+
+/** Returns the adjacent offsets, and replaces them by those with a message when it has found them. @param {string} name @param {Position} at */
+function findNeighbours(name, { partition, offset }) {
+  const found = { before: offset - 1, after: offset + 1 };
+  Promise.allSettled([
+    new History(name, [{ partition, start: 0, end: offset }]).next(1).then(([before]) => (found.before = before?.offset ?? -1)),
+    readFrom(name, { partition, offset: offset + 1 }).then((after) => (found.after = after?.offset ?? found.after)),
+  ]).then(redraw);
+  return found;
 }
 
 /** @param {string} name @param {Position} at */
@@ -71,7 +99,8 @@ async function read(name, at) {
 /** @param {Message} shown */
 function value(shown) {
   const { value: text, value_base64: base64 } = shown;
-  if (hasNullValue(shown)) return [h("h3", {}, "Value ", h("small", {}, "a tombstone")), h("pre", {}, h("i", {}, "null"))];
+  if (isTombstone(shown)) return [h("h3", {}, "Value ", h("small", {}, "a tombstone")), h("pre", {}, h("i", {}, "null")), h("p", { class: "hint" }, "This message deletes its key.")];
+  if (hasNullValue(shown)) return [h("h3", {}, "Value"), h("pre", {}, h("i", {}, "null"))];
   if (base64 !== undefined) {
     const data = decodeBase64(base64);
     const rest = data.length - DUMP_BYTES_MAX;
@@ -106,10 +135,14 @@ function headers(shown) {
   ];
 }
 
-/** @param {string} back the address of the list */
-export function drawMessage(back) {
+/**
+ * @param {string} back the address of the list
+ * @param {boolean} hasHoles whether offsets of the topic may have no message
+ */
+export function drawMessage(back, hasHoles) {
   if (!position) return null;
   const { partition, offset } = position;
+  const { before, after } = hasHoles ? (neighbours ??= findNeighbours(topic, position)) : { before: offset - 1, after: offset + 1 };
   /** @param {number} other */
   const neighbour = (other) => address(["topics", topic, partition, other], Object.fromEntries(new URLSearchParams(back.split("?")[1])));
   const key = message && keyText(message);
@@ -117,8 +150,8 @@ export function drawMessage(back) {
   return h("article", { class: "message", "aria-label": `Message ${partition}:${offset}` },
     h("div", { class: "heading" },
       h("h2", {}, `${partition}:${offset}`),
-      offset > 0 && h("a", { class: "button", href: neighbour(offset - 1), "aria-label": "Message before" }, "‹"),
-      h("a", { class: "button", href: neighbour(offset + 1), "aria-label": "Message after" }, "›"),
+      before >= 0 && h("a", { class: "button", href: neighbour(before), "aria-label": "Message before" }, "‹"),
+      h("a", { class: "button", href: neighbour(after), "aria-label": "Message after" }, "›"),
       // An address of `hcube console` only works while it runs, and contains a secret.
       location.pathname === "/console/" ? copyButton(location.origin + location.pathname + address(["topics", topic, partition, offset]), "Copy link")
         : copyButton(`hcube console ${shellWord(`${topic}/${partition}/${offset}`)}`, "Copy command"),

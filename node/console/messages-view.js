@@ -7,7 +7,8 @@ import { h } from "./dom.js";
 import { download } from "./download.js";
 import { choice, chosenTime, field, partitionOptions, timeField } from "./form.js";
 import { count, fullTime, shellWord, time } from "./format.js";
-import { hasNullValue } from "./headers.js";
+import { hasNullValue, isTombstone } from "./headers.js";
+import { mayHaveHoles } from "./holes.js";
 import { MessageList, ROWS_MAX } from "./message-list.js";
 import { messageStatus } from "./message-status.js";
 import { drawMessage, showMessage } from "./message.js";
@@ -132,6 +133,7 @@ function goTo({ selection, description }) {
 
 /** @param {Row} row */
 function content(row) {
+  if (isTombstone(row.message)) return h("i", { class: "deleted" }, "key deleted");
   if (hasNullValue(row.message)) return h("i", {}, "null");
   const tokens = (row.line ??= preview(row.message));
   return tokens.length === 1 && tokens[0].text === "" ? h("i", {}, "empty") : tokens.map(({ kind, text }) => (kind === "key" || kind === "sign" ? h("span", { class: kind }, text) : text));
@@ -258,6 +260,6 @@ export default {
         downNotice(list.down, "Their messages are missing in this list."),
         list.error && failure(new Error(`The messages cannot be read: ${list.error.message}`))),
       drawRows(list),
-      chosen && drawMessage(link(null)));
+      chosen && drawMessage(link(null), mayHaveHoles(list.description)));
   },
 };

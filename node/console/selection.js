@@ -1,6 +1,7 @@
 // Which messages of a topic a list or a download contains.
 
 import { get, inParallel, messagesPath } from "./api.js";
+import { storedRange } from "./holes.js";
 
 /** @typedef {import("./types.d.ts").Topic} Topic */
 /**
@@ -33,31 +34,33 @@ export function hasStart({ time, offset }) {
  * @param {Topic} description
  * @param {Selection} selection
  */
-export function storedRanges({ partitions }, { topic, partition: only }) {
+export function storedRanges({ partitions, compaction }, { topic, partition: only }) {
   if (only !== null && only >= partitions.length) throw new Error(`${topic} has no partition ${only}`);
-  /** @type {import("./history.js").Range[]} */
+  /** @type {import("./holes.js").Range[]} */
   const ranges = [];
   /** @type {number[]} */
   const down = [];
-  for (const { partition, start_offset: start, high_watermark: end } of only === null ? partitions : [partitions[only]]) {
-    if (typeof start === "number" && typeof end === "number") ranges.push({ partition, start, end });
-    else down.push(partition);
+  for (const one of only === null ? partitions : [partitions[only]]) {
+    const range = storedRange(one.partition, one, compaction);
+    if (range) ranges.push(range);
+    else down.push(one.partition);
   }
   return { ranges, down };
 }
 
 /**
  * Leaves out the messages before the start of a selection.
- * @param {import("./history.js").Range[]} ranges
+ * @param {import("./holes.js").Range[]} ranges
  * @param {Selection} selection
  */
 export function fromStart(ranges, { topic, time, offset }) {
-  return inParallel(ranges, async ({ partition, start, end }) => {
+  return inParallel(ranges, async (range) => {
+    const { partition, start, end } = range;
     let first = offset ?? start;
     if (time !== null && start < end) {
       const { messages } = await get(messagesPath(topic, { partition, from: `timestamp:${time}`, limit: 1 }));
       first = messages[0]?.offset ?? end;
     }
-    return { partition, start: Math.min(end, Math.max(start, first)), end };
+    return { ...range, start: Math.min(end, Math.max(start, first)) };
   });
 }

@@ -21,6 +21,8 @@ export class Tail {
   isConnected = false;
   /** The data of events that were not parsed yet. @type {string[]} */
   #waiting = [];
+  /** Whether messages were dropped, so that `cursor` is ahead of `next`. */
+  #isBehind = false;
   #isEnded = false;
   #abort = new AbortController();
   #timer = 0;
@@ -64,7 +66,7 @@ export class Tail {
       if (!document.hidden) {
         this.#abort = new AbortController();
         try {
-          await this.#read();
+          await (this.#isBehind ? this.#skip() : this.#read());
         } catch (error) {
           if (!this.#abort.signal.aborted) this.error = /** @type {Error} */ (error);
         }
@@ -100,30 +102,28 @@ export class Tail {
   /** Shows the newest messages, and continues behind them after a pause, so that a fast topic costs the peer little. */
   async #skip() {
     this.#abort.abort();
+    this.#abort = new AbortController();
+    this.#isBehind = true;
     this.#flush();
     const end = await get(messagesPath(this.topic, { partition: this.partition, from: "latest", limit: 1 }));
+    /** @type {import("./holes.js").Range[]} */
     const missing = end.high_watermarks.map((/** @type {{ partition: number, high_watermark: number }} */ one) =>
       ({ partition: one.partition, start: this.next.get(one.partition) ?? 0, end: one.high_watermark }));
-    this.#pass((await new History(this.topic, missing).next(NEWEST)).reverse());
+    const history = new History(this.topic, missing);
+    const newest = (await history.next(NEWEST)).reverse();
+    for (const range of missing) this.next.set(range.partition, Math.max(range.start, range.end));
     this.cursor = end.next;
+    this.#isBehind = false;
+    this.receive(newest, history.total - newest.length);
   }
 
   #flush() {
     if (this.#waiting.length === 0) return;
     /** @type {Message[]} */
-    const messages = this.#waiting.slice(-BATCH_MAX).map((data) => JSON.parse(data));
+    const messages = this.#waiting.slice(0, BATCH_MAX).map((data) => JSON.parse(data));
     this.#waiting = [];
-    this.#pass(messages);
-  }
-
-  /** @param {Message[]} messages in the order of their offsets */
-  #pass(messages) {
-    if (messages.length === 0) return;
-    let skipped = 0;
-    for (const { partition, offset } of messages) {
-      skipped += Math.max(0, offset - (this.next.get(partition) ?? offset));
-      this.next.set(partition, offset + 1);
-    }
-    this.receive(messages, skipped);
+    for (const { partition, offset } of messages) this.next.set(partition, offset + 1);
+    // Offsets that jump are no loss: a compaction has removed their messages.
+    this.receive(messages, 0);
   }
 }

@@ -9,7 +9,7 @@ import { counted } from "./format.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 import { figuresOf } from "./topic-figures.js";
-import { consequences, creation, patch, settingsForm } from "./topic-settings.js";
+import { PARTITIONERS, consequences, creation, patch, settingsForm } from "./topic-settings.js";
 
 /** @typedef {import("./types.d.ts").Topic} Topic */
 
@@ -23,7 +23,10 @@ function settingsFields(form) {
       field(form, "messageSize", "Largest message", { placeholder: "1 MiB" }),
       field(form, "age", "Keep for", { placeholder: "forever", hint: "such as 7d" }),
       field(form, "size", "Keep up to", { placeholder: "any size", hint: "a partition: 10GB" })),
-    field(form, "others", "Settings of Kafka", { rows: 2, hint: "one a line: cleanup.policy=compact" }),
+    h("div", { class: "fields" },
+      choice(form, "compaction", "Compaction", [["off", "off"], ["on", "keep the latest of each key"]]),
+      choice(form, "partitioner", "Partitioner", PARTITIONERS)),
+    field(form, "others", "Settings of Kafka", { rows: 2, hint: "one a line: delete.retention.ms=3600000" }),
   ];
 }
 
@@ -122,8 +125,8 @@ export function deleteTopic(topic) {
 }
 
 /** @param {Topic} topic */
-function storedText({ partitions }) {
-  const { stored } = figuresOf(partitions, undefined, 0);
+function storedText({ partitions, compaction }) {
+  const { stored } = figuresOf(partitions, undefined, 0, compaction);
   return stored === null ? "an unknown number of messages" : counted(stored, "message");
 }
 

@@ -1,6 +1,7 @@
-// Messages and rates of topics, from their offsets. A figure is `null` while a partition has no leader.
+// Messages and rates of topics, from their offsets and their compaction. A figure is `null` while a partition has no leader.
 
 import { compareNames } from "./compare.js";
+import { messagesIn, storedRange } from "./holes.js";
 
 /** @typedef {import("./types.d.ts").TopicSummary} TopicSummary */
 /** @typedef {import("./types.d.ts").Offsets} Offsets */
@@ -23,18 +24,20 @@ const RATES_MAX = 40;
  * @param {Offsets[]} offsets
  * @param {Figures | undefined} before the figures of the last sample
  * @param {number} at
+ * @param {import("./types.d.ts").Compaction} [compaction] with the same partitions as `offsets`
  * @returns {Figures}
  */
-export function figuresOf(offsets, before, at) {
+export function figuresOf(offsets, before, at, compaction) {
   /** @type {number[]} */
   const down = [];
   let stored = 0;
   let published = 0;
-  offsets.forEach(({ start_offset: start, high_watermark: end }, partition) => {
-    if (typeof start !== "number" || typeof end !== "number") down.push(partition);
+  offsets.forEach((one, partition) => {
+    const range = storedRange(partition, one, compaction);
+    if (!range) down.push(partition);
     else {
-      stored += end - start;
-      published += end;
+      stored += messagesIn(range);
+      published += range.end;
     }
   });
   if (down.length > 0) return { stored: null, published: null, down, rates: [], at };
@@ -53,7 +56,7 @@ export function figuresOf(offsets, before, at) {
 export function topicRows(summaries, before, at) {
   return new Map(summaries.toSorted((a, b) => compareNames(a.name, b.name)).map((topic) => {
     const last = before?.get(topic.name);
-    return [topic.name, { ...topic, ...figuresOf(topic.offsets ?? [], last?.id === topic.id ? last : undefined, at) }];
+    return [topic.name, { ...topic, ...figuresOf(topic.offsets ?? [], last?.id === topic.id ? last : undefined, at, topic.compaction) }];
   }));
 }
 

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { listed, plural } from "./format.js";
+import { lookUpKey } from "./key-dialog.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
@@ -18,6 +19,7 @@ export function topicHeading(topic, current, buttons) {
     h("div", { class: "tabs" },
       !isInternal && h("a", { href: address(["topics", topic]), "aria-current": current === "messages" && "page" }, "Messages"),
       h("a", { href: address(["topics", topic, "details"]), "aria-current": current === "details" && "page" }, "Details")),
+    !isInternal && may("subscribe", topic) && h("button", { key: "key", type: "button", onclick: () => lookUpKey(topic) }, "Look up a key ..."),
     buttons,
     !isInternal && may("publish", topic) && h("a", { key: "publish", class: "button primary", href: address(["publish", topic]) }, "Publish"));
 }

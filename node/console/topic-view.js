@@ -2,9 +2,10 @@
 
 import { get, topicPath } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, count, rate, retentionText } from "./format.js";
+import { bytes, count, duration, keptText, rate } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { groupTable } from "./groups-view.js";
+import { mayHaveHoles } from "./holes.js";
 import { empty, figures, loading, notices, rateCell, sparkline, staleNotice, unknown } from "./parts.js";
 import { Poll } from "./poll.js";
 import { may } from "./rights.js";
@@ -13,11 +14,12 @@ import { table } from "./table.js";
 import { changeTopic, deleteTopic, purgeTopic } from "./topic-dialogs.js";
 import { INTERNAL_TOPIC, figuresOf } from "./topic-figures.js";
 import { downNotice, topicHeading } from "./topic-heading.js";
+import { PARTITIONERS, partitionerOf } from "./topic-settings.js";
 import { SIZES, writeAmount } from "./units.js";
 
 /** @typedef {import("./types.d.ts").Topic} Topic */
 /** @typedef {import("./topic-figures.js").Figures} Figures */
-/** @typedef {Topic["partitions"][number] & Figures} PartitionRow */
+/** @typedef {Topic["partitions"][number] & Figures & { compacted?: number }} PartitionRow */
 
 let name = "";
 
@@ -27,8 +29,12 @@ const details = new Poll(async (signal, last) => {
   const topic = await get(topicPath(name), signal);
   const before = last?.topic.id === topic.id ? last : undefined;
   const at = performance.now();
-  const partitions = topic.partitions.map((one, index) => ({ ...one, ...figuresOf([one], before?.partitions[index], at) }));
-  return { topic, all: figuresOf(topic.partitions, before?.all, at), partitions };
+  const { compaction } = topic;
+  const partitions = topic.partitions.map((one, index) => {
+    const own = compaction && { ...compaction, partitions: compaction.partitions?.slice(index, index + 1) };
+    return { ...one, ...figuresOf([one], before?.partitions[index], at, own), compacted: own?.partitions?.[0]?.compacted };
+  });
+  return { topic, all: figuresOf(topic.partitions, before?.all, at, compaction), partitions };
 }, 2);
 
 /** The bytes of each partition. @type {Poll<(number | null)[]>} */
@@ -73,13 +79,30 @@ const COLUMNS = [
   { title: "Published", isNumber: true, isMinor: true, value: ({ rates }) => rates.at(-1) ?? null, cell: ({ rates, stored }) => rateCell(rates, stored !== null) },
 ];
 
+/** @type {import("./table.js").Column<PartitionRow>} */
+const COMPACTED = { title: "Compacted below", isNumber: true, isMinor: true, value: ({ compacted }) => compacted ?? null,
+  cell: ({ compacted, stored }) => (stored === null ? unknown() : compacted ? count(compacted) : "–") };
+
+/** Kafka's default of `delete.retention.ms`. */
+const TOMBSTONE_MS = 86_400_000;
+
+/** @param {Topic} topic */
+function compactionText({ compaction, settings: given }) {
+  if (!compaction) return "off";
+  if (compaction.mode === "off") return "off. It was on, so some offsets may have no message";
+  if (compaction.mode === "requested") return h("span", { class: "warning" }, "not started: an earlier version accepted the setting. Turn it on with Change");
+  return `on: the latest message of each key stays, and a tombstone for at least ${duration(Number(given?.["delete.retention.ms"] ?? TOMBSTONE_MS) / 1000)}`;
+}
+
 /** @param {Topic} topic */
 function settings(topic) {
-  const { retention, max_message_bytes: messageBytes, read_replicas: readers, owner } = topic;
+  const { max_message_bytes: messageBytes, read_replicas: readers, owner } = topic;
   return h("section", { class: "card" },
     h("h2", {}, "Settings"),
     h("dl", {},
-      h("dt", {}, "Kept"), h("dd", {}, retentionText(retention)),
+      h("dt", {}, "Kept"), h("dd", {}, keptText(topic)),
+      h("dt", {}, "Compaction"), h("dd", {}, compactionText(topic)),
+      h("dt", {}, "Partitioner"), h("dd", {}, new Map(PARTITIONERS).get(partitionerOf(topic)) ?? partitionerOf(topic)),
       h("dt", {}, "Largest message"), h("dd", {}, writeAmount(messageBytes, SIZES) || "1 MiB, the default"),
       readers > 0 && [h("dt", {}, "Read replicas"), h("dd", {}, count(readers))],
       !!owner && [h("dt", {}, "Owner"), h("dd", {}, owner)],
@@ -132,6 +155,6 @@ export default {
       ]),
       settings(topic),
       groups(),
-      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: COLUMNS, rows: partitions, key: ({ partition }) => partition })));
+      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: mayHaveHoles(topic) ? COLUMNS.toSpliced(4, 0, COMPACTED) : COLUMNS, rows: partitions, key: ({ partition }) => partition })));
   },
 };

@@ -2,7 +2,7 @@
 
 import { topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
-import { count, counted, listed, retentionText } from "./format.js";
+import { count, counted, keptText, listed } from "./format.js";
 import { allGroups, areKafkaGroupsKnown } from "./group-data.js";
 import { command, empty, loading, notices, rateCell, staleNotice, unknown } from "./parts.js";
 import { address } from "./router.js";
@@ -33,7 +33,7 @@ function columns() {
     { title: "Published", isNumber: true, value: ({ rates }) => rates.at(-1) ?? null, cell: ({ rates, stored }) => rateCell(rates, stored !== null) },
     { title: "Partitions", isNumber: true, value: ({ partitions }) => partitions, cell: partitionsCell },
     { title: "Groups", isNumber: true, isMinor: true, value: groupsOf, cell: groupsCell },
-    { title: "Kept", isMinor: true, value: ({ retention }) => retention.age_ms ?? Infinity, cell: ({ retention }) => retentionText(retention) },
+    { title: "Kept", isMinor: true, value: ({ retention }) => retention.age_ms ?? Infinity, cell: keptText },
   ];
 }
 

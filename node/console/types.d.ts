@@ -82,6 +82,12 @@ export interface Retention {
   bytes: number | null;
 }
 
+export interface Compaction {
+  mode: "on" | "off" | "requested";
+  /** `null` for a partition whose leader did not respond. */
+  partitions?: ({ messages: number; compacted: number; horizon: number } | null)[];
+}
+
 export interface TopicSummary {
   name: string;
   id: string;
@@ -90,6 +96,8 @@ export interface TopicSummary {
   retention: Retention;
   groups: number;
   offsets?: Offsets[];
+  /** The API has it beside the list, by name. */
+  compaction?: Compaction;
 }
 
 export interface Topic {
@@ -100,6 +108,8 @@ export interface Topic {
   read_replicas: number;
   max_message_bytes?: number;
   settings?: Record<string, string>;
+  partitioner?: string;
+  compaction?: Compaction;
   partitions: ({
     partition: number;
     slot: number;

@@ -3,7 +3,7 @@
 import js from "@eslint/js";
 
 const browser = ["addEventListener", "atob", "btoa", "innerHeight", "TextEncoder", "URL", "AbortController", "AbortSignal", "Blob", "clearInterval", "clearTimeout", "document", "Element", "fetch", "Headers", "history", "localStorage", "location", "matchMedia", "navigator", "Node", "performance", "queueMicrotask", "requestAnimationFrame", "scrollTo", "sessionStorage", "setInterval", "setTimeout", "TextDecoder", "URLSearchParams"];
-const node = ["AbortSignal", "btoa", "console", "fetch", "process", "setTimeout", "URL", "document", "getComputedStyle", "performance", "requestAnimationFrame", "window"];
+const node = ["AbortSignal", "btoa", "console", "fetch", "process", "Response", "setTimeout", "URL", "URLSearchParams", "document", "Event", "getComputedStyle", "performance", "requestAnimationFrame", "window"];
 /** @param {string[]} names */
 const readonly = (names) => Object.fromEntries(names.map((name) => [name, "readonly"]));
 

@@ -201,6 +201,19 @@ inPage("a Kafka group shows its members, and the message at which one hangs", as
   assert.equal(await page.getByRole("row", { name: /kafka-groups/ }).count(), 0);
 });
 
+inPage("the live tail counts the messages that it leaves out of a burst", async (page) => {
+  await create("burst", { partitions: 2 });
+  await open(page, "#/topics/burst");
+  await page.getByRole("button", { name: "Live", exact: true }).waitFor();
+  await hypercube.publish("burst", Array.from({ length: 30_000 }, (_, index) => ({ partition: index % 2, value: "x".repeat(100) })));
+  await page.waitForFunction(() => {
+    const skipped = Number(document.querySelector(".status .warning")?.textContent?.replace(/\D/g, ""));
+    return skipped + (document.querySelector(".sheet")?.clientHeight ?? 0) / 30 === 30_000;
+  });
+  await hypercube.publish("burst", [{ value: "after the burst" }]);
+  await page.locator("a.row", { hasText: "after the burst" }).waitFor();
+});
+
 inPage("10,000 topics are sorted, paged and filtered", async (page) => {
   const retention = { age_ms: null, bytes: null };
   const topics = Array.from({ length: 10_000 }, (_, n) => ({ name: `t${n}`, id: String(n), partitions: 1, retention, groups: 0, offsets: [{ start_offset: 0, high_watermark: (n * 7) % 10_000 }] }));

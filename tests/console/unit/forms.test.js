@@ -46,3 +46,21 @@ test("a change of a topic has only the edited settings", () => {
   assert.equal(consequences(topic, patch(before, { ...before, partitions: "2", age: "1h" })).length, 2);
   assert.deepEqual(JSON.parse(JSON.stringify(creation(settingsForm()))), { partitions: 1, retention: { age_ms: null, bytes: null } });
 });
+
+test("compaction keeps the retention of the form in effect, and is changed only on request", () => {
+  const blank = settingsForm();
+  assert.deepEqual(creation({ ...blank, compaction: "on" }).settings, { "cleanup.policy": "compact" });
+  assert.deepEqual(creation({ ...blank, compaction: "on", size: "1GB" }).settings, { "cleanup.policy": "compact,delete" });
+  /** @param {string} mode @param {object} edits */
+  const change = (mode, edits) => {
+    const topic = /** @type {any} */ ({ partitions: [{}, {}], retention: { age_ms: null, bytes: null }, compaction: { mode }, settings: { "cleanup.policy": "compact" } });
+    const found = patch(settingsForm(topic), { ...settingsForm(topic), ...edits });
+    return [found.settings?.["cleanup.policy"], consequences(topic, found).length];
+  };
+  assert.deepEqual(change("requested", { messageSize: "2MiB" }), [undefined, 0]);
+  assert.deepEqual(change("requested", { compaction: "on" }), ["compact", 1]);
+  assert.deepEqual(change("on", { others: "segment.ms=5" }), [undefined, 0]);
+  assert.deepEqual(change("on", { age: "1h" }), [undefined, 1]);
+  assert.deepEqual(change("on", { compaction: "off" }), [null, 1]);
+  assert.deepEqual(change("on", { partitioner: "crc32" }), [undefined, 2]);
+});
