@@ -19,16 +19,16 @@ use tokio::task::yield_now;
 
 use crate::args::BackupArgs;
 use crate::pull;
-use crate::transfer::ReadPartition;
 use crate::transfer::groups::{KafkaGroups, report_dead, some_names};
 use crate::transfer::snapshot::{self, Overtaken, SnapshotReader};
+use crate::transfer::{ReadPartition, compaction};
 
 mod files;
 pub mod restore;
 
 use files::{BackupWriter, FileWriter, Manifest, TopicBackup};
 
-/// How often a topic is read again because retention deleted messages that had not been read yet.
+/// How often a topic is read again because messages or tombstones were deleted before they were read.
 const ATTEMPTS: u32 = 3;
 
 /// What a topic had when the backup began.
@@ -192,8 +192,9 @@ impl Backup<'_> {
                 snapshot = take_snapshot(&self.client, &name).await?;
             };
             let Some(partitions) = partitions else { continue };
+            let may_have_holes = compaction::may_have_holes(&snapshot.details);
             let Snapshot {
-                details: TopicDetails { topic, max_message_bytes, settings, partitioner, compaction, .. },
+                details: TopicDetails { topic, max_message_bytes, settings, partitioner, .. },
                 groups,
             } = snapshot;
             let TopicDescription { owner, retention, read_replicas, .. } = topic;
@@ -206,7 +207,7 @@ impl Backup<'_> {
                 max_message_bytes,
                 settings,
                 partitioner,
-                may_have_holes: compaction.is_some_and(|compaction| !compaction.partitions.is_empty()),
+                may_have_holes,
                 read_replicas,
                 partitions,
                 groups,

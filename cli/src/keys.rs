@@ -3,6 +3,7 @@
 use hcube_api::Code;
 use hcube_api::keys::{KeyRequest, KeysQuery};
 use hcube_api::topics::Partitioner;
+use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Format, Output, one_line};
 use hcube_cli_common::signals;
@@ -14,7 +15,10 @@ use crate::args::keys::{GetArgs, UnsetArgs};
 use crate::pull::Printer;
 
 /// Runs `hcube get`.
-pub async fn get(args: GetArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    // The first read of a large topic takes a while, but the error for unreachable peers must come early.
+    connection.client()?.health().await?;
+    let client = &connection.patient_client()?;
     let GetArgs { topic, key, prefix, watch, partition } = args;
     let printer = KeyPrinter {
         printer: Printer::new(&[TopicPattern::Exact(topic.clone())], output),
@@ -113,8 +117,8 @@ async fn absence(client: &Client, topic: &Name, mut request: KeyRequest) -> Stri
             && matches!(client.get(topic, &request).await, Ok(Some(_)))
         {
             return format!(
-                "{text} where its partitioner {own} looks, but in partition {partition}; read it with --partition {partition}, and let \
-                 `hcube doctor` find the partitioner that fits"
+                "{text} in the partition that its partitioner {own} chooses, but in partition {partition}, which {other} chooses; read it \
+                 with --partition {partition}, and check the producers with `hcube doctor`"
             );
         }
     }
@@ -139,6 +143,6 @@ impl KeyPrinter<'_> {
             }
             self.output.write(format!("{}\t", one_line(&key)).as_bytes())?;
         }
-        self.printer.print(self.topic, std::slice::from_ref(message))
+        self.printer.print(self.topic, std::slice::from_ref(message)).map(drop)
     }
 }

@@ -224,7 +224,7 @@ async fn run_command(
         Command::Ack(args) => ack::run(args, &client()?, output).await,
         Command::Publisher(command) => publisher::run(command, &client()?, output).await,
         Command::Group(command) => group::run(command, &client()?, output).await,
-        Command::Get(args) => keys::get(args, &connection.patient_client()?, output).await,
+        Command::Get(args) => keys::get(args, connection, output).await,
         Command::Unset(args) => keys::unset(args, &client()?, output).await,
         Command::Backup(args) => backup::run(args, connection, output).await,
         Command::Restore(args) => backup::restore::run(args, connection, output).await,

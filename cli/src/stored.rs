@@ -22,6 +22,7 @@ use crate::args::ReadArgs;
 use crate::args::position::Position;
 use crate::leaderless;
 use crate::publish::lines;
+use crate::transfer::compaction::may_have_holes;
 
 /// Maximum messages per request.
 const PAGE: u32 = 5000;
@@ -383,7 +384,8 @@ pub async fn skip_deleted(
     let skipped = next.iter().map(|(partition, offset)| offset - position.get(partition).unwrap_or(offset));
     let skipped: u64 = skipped.sum();
     if skipped > 0 {
-        let messages = message_count(skipped);
+        let has_holes = client.topic_details(topic).await.is_ok_and(|details| may_have_holes(&details));
+        let messages = format!("{}{}", if has_holes { "up to " } else { "" }, message_count(skipped));
         output.info(format_args!("{topic}: deleted before they were read: {messages}"));
     }
     Ok(next)

@@ -5,11 +5,11 @@ use std::cmp::Ordering;
 use hcube_api::Code;
 use hcube_api::messages::Start;
 use hcube_api::topics::{
-    CompactionMode, CreateTopic, NewTopic, PatchRetention, PatchTopic, PurgeTopic, RetentionPolicy,
-    TopicDescription, TopicDetails, TopicPatch, TopicSummary,
+    CompactionMode, CreateTopic, NewTopic, Partition, PatchRetention, PatchTopic, PurgeTopic,
+    RetentionPolicy, TopicCompaction, TopicDescription, TopicDetails, TopicPatch, TopicSummary,
 };
 use hcube_cli_common::connection::Connection;
-use hcube_cli_common::output::{Output, Table, grouped, message_count};
+use hcube_cli_common::output::{Output, Table, counted, grouped, message_count};
 use hcube_cli_common::units::Bound;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
@@ -26,6 +26,9 @@ use crate::k8s::PortForward;
 use crate::pull;
 
 pub mod copy;
+
+const PARTITION_COLUMNS: [&str; 7] =
+    ["partition", "slot", "leader", "replicas", "in sync", "start offset", "end offset"];
 
 /// A topic in the JSON output of `hcube topic list`.
 #[derive(Debug, Serialize)]
@@ -109,11 +112,11 @@ pub async fn run(
                 let TopicDescription { name, id, retention, .. } = &details.topic;
                 output.info(format_args!(
                     "{name} ({id}), {}{}",
-                    retention_text(*retention),
+                    cleanup_text(*retention, is_compacted(details.compaction.as_ref())),
                     others_text(&details)
                 ));
             }
-            output.document(&details, |details| describe(&details.topic))
+            output.document(&details, describe_details)
         }
         TopicCommand::Alter {
             topic,
@@ -145,8 +148,10 @@ pub async fn run(
             patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
             if patch != TopicPatch::default() {
                 let altered = client.alter_topic_with(&topic, &patch).await?;
-                let settings = settings_text(altered.topic.partitions.len(), altered.topic.retention);
-                output.info(format_args!("{topic}: {settings}{}", others_text(&altered)));
+                let count = counted(altered.topic.partitions.len() as u64, "partition");
+                let cleanup =
+                    cleanup_text(altered.topic.retention, is_compacted(altered.compaction.as_ref()));
+                output.info(format_args!("{topic}: {count}, {cleanup}{}", others_text(&altered)));
                 if (partitions.is_some() || partitioner.is_some())
                     && altered.compaction.is_some()
                     && altered.messages() != Some(0)
@@ -180,12 +185,15 @@ pub async fn run(
             }
             let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
             let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
-            if let Some(before) = stored.compaction.as_ref().and(stored.messages()) {
-                deleted = before
-                    .saturating_sub(client.topic_details(&topic).await?.messages().unwrap_or(0))
-                    .min(deleted);
+            let mut about = "";
+            if let Some(before) = stored.messages().filter(|before| Some(*before) != stored.topic.messages())
+            {
+                // Peers estimate the messages in a part of a compacted partition.
+                let left = client.topic_details(&topic).await?.messages().unwrap_or(0);
+                deleted = before.saturating_sub(left).min(deleted);
+                about = if left > 0 && deleted > 0 { "about " } else { "" };
             }
-            output.info(format_args!("{topic}: deleted {}", message_count(deleted)));
+            output.info(format_args!("{topic}: deleted {about}{}", message_count(deleted)));
             output.document(&purged, describe)
         }
         TopicCommand::Delete { topics: patterns, yes } => {
@@ -237,9 +245,6 @@ fn others_text(details: &TopicDetails) -> String {
             (CompactionMode::Requested, _) => {
                 format!("; not compacted until `hcube topic alter {} --compact`", details.topic.name)
             }
-            (CompactionMode::On, Some(messages)) => {
-                format!("; compacted by key, {}", message_count(messages))
-            }
             (_, messages) => {
                 messages.map(|messages| format!("; {}", message_count(messages))).unwrap_or_default()
             }
@@ -266,10 +271,7 @@ async fn count_messages(client: &Client) -> anyhow::Result<ListedTopics> {
     let count = |summary: &TopicSummary| ListedTopic {
         summary: TopicSummary { offsets: Vec::new(), ..summary.clone() },
         messages: overview.messages(summary),
-        compacted: overview
-            .compaction
-            .get(&summary.name)
-            .is_some_and(|compaction| compaction.mode == CompactionMode::On),
+        compacted: is_compacted(overview.compaction.get(&summary.name)),
     };
     Ok(ListedTopics { topics: overview.list.topics.iter().map(count).collect() })
 }
@@ -295,25 +297,45 @@ async fn set_read_replicas(
 }
 
 fn describe(topic: &TopicDescription) -> Table {
-    let mut table =
-        Table::new(["partition", "slot", "leader", "replicas", "in sync", "start offset", "end offset"]);
-    for partition in &topic.partitions {
-        let labels = |wanted: fn(Option<bool>) -> bool| {
-            let replicas = partition.replicas.iter().filter(|replica| wanted(replica.in_sync));
-            replicas.map(|replica| replica.label.as_str()).collect::<Vec<_>>().join(" ")
-        };
-        let offset = |offset: Option<u64>| offset.map_or_else(|| "-".to_owned(), grouped);
-        table.row([
-            partition.partition.to_string(),
-            partition.slot.to_string(),
-            partition.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string),
-            labels(|_| true),
-            labels(|in_sync| in_sync == Some(true)),
-            offset(partition.start_offset),
-            offset(partition.high_watermark),
-        ]);
+    let mut table = Table::new(PARTITION_COLUMNS);
+    topic.partitions.iter().for_each(|partition| table.row(partition_cells(partition)));
+    table
+}
+
+/// The offsets of a compacted topic do not show its number of messages, so it gets another column.
+fn describe_details(details: &TopicDetails) -> Table {
+    let Some(compaction) = details.compaction.as_ref().filter(|it| !it.partitions.is_empty()) else {
+        return describe(&details.topic);
+    };
+    let mut table = Table::new(with_last(PARTITION_COLUMNS, "messages"));
+    for (partition, compacted) in details.topic.partitions.iter().zip(&compaction.partitions) {
+        table.row(with_last(partition_cells(partition), number_cell(compacted.map(|it| it.messages))));
     }
     table
+}
+
+fn with_last<T>([a, b, c, d, e, f, g]: [T; 7], last: T) -> [T; 8] {
+    [a, b, c, d, e, f, g, last]
+}
+
+fn partition_cells(partition: &Partition) -> [String; 7] {
+    let labels = |wanted: fn(Option<bool>) -> bool| {
+        let replicas = partition.replicas.iter().filter(|replica| wanted(replica.in_sync));
+        replicas.map(|replica| replica.label.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    [
+        partition.partition.to_string(),
+        partition.slot.to_string(),
+        partition.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string),
+        labels(|_| true),
+        labels(|in_sync| in_sync == Some(true)),
+        number_cell(partition.start_offset),
+        number_cell(partition.high_watermark),
+    ]
+}
+
+fn number_cell(number: Option<u64>) -> String {
+    number.map_or_else(|| "-".to_owned(), grouped)
 }
 
 fn list(list: &ListedTopics) -> Table {
@@ -322,11 +344,24 @@ fn list(list: &ListedTopics) -> Table {
         table.row([
             summary.name.to_string(),
             summary.partitions.to_string(),
-            messages.map_or_else(|| "-".to_owned(), grouped),
-            retention_text(summary.retention) + if *compacted { ", compacted" } else { "" },
+            number_cell(*messages),
+            cleanup_text(summary.retention, *compacted),
         ]);
     }
     table
+}
+
+pub fn is_compacted(compaction: Option<&TopicCompaction>) -> bool {
+    compaction.is_some_and(|compaction| compaction.mode == CompactionMode::On)
+}
+
+/// Describes which messages are kept.
+pub fn cleanup_text(retention: RetentionPolicy, is_compacted: bool) -> String {
+    match (is_compacted, retention == RetentionPolicy::default()) {
+        (true, true) => "compacted".to_owned(),
+        (true, false) => format!("compacted, {}", retention_text(retention)),
+        (false, _) => retention_text(retention),
+    }
 }
 
 /// Describes how long messages are kept.
@@ -364,7 +399,7 @@ mod tests {
             partitions: partitions.try_into().unwrap(),
             ..CreateTopic::default()
         };
-        let partition = |number| hcube_api::topics::Partition {
+        let partition = |number| Partition {
             partition: number,
             slot: hcube_core::ids::Slot(0),
             leader: None,

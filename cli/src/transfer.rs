@@ -1,5 +1,6 @@
 //! What backups, restores and copies share: they move all that clients of either protocol can see of a topic.
 
+pub mod compaction;
 pub mod groups;
 pub mod message;
 pub mod size_limit;
@@ -19,7 +20,7 @@ pub struct ReadPartition {
     pub messages: u64,
 }
 
-/// The settings for a topic like another one, without the size limit.
+/// The settings for a topic like another one, without the size limit and the [late](compaction::is_late) ones.
 pub fn new_topic(
     partitions: usize,
     retention: RetentionPolicy,
@@ -29,5 +30,6 @@ pub fn new_topic(
     new.partitions = Partitions::try_from(u16::try_from(partitions)?)?;
     new.retention = retention;
     new.settings.clone_from(settings);
+    new.settings.retain(|name, _| !compaction::is_late(settings, name));
     Ok(new)
 }

@@ -40,7 +40,7 @@ pub enum TopicCommand {
         /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
         #[arg(short, long, aliases = ["topic-config", "set"], value_name = "NAME=VALUE", value_parser = parse_setting)]
         config: Vec<(String, String)>,
-        /// Keep only the latest message of each key; the same as --config cleanup.policy=compact
+        /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
         #[arg(long, aliases = ["compacted", "compaction"])]
         compact: bool,
         /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama) [default: xxh3]
@@ -91,7 +91,7 @@ pub enum TopicCommand {
         /// Restore the default of such a setting; may be repeated
         #[arg(long, aliases = ["delete", "unset"], value_name = "NAME", value_delimiter = ',', group = "change")]
         delete_config: Vec<String>,
-        /// Keep only the latest message of each key; the same as --config cleanup.policy=compact
+        /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
         #[arg(long, aliases = ["compacted", "compaction"], group = "change")]
         compact: bool,
         /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama)

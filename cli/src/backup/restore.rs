@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
-use hcube_api::topics::{CompactionMode, TopicDetails, TopicPatch};
+use hcube_api::topics::{CompactionMode, TopicDetails};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table, grouped, message_count, one_line};
@@ -12,7 +12,6 @@ use hcube_cli_common::signals;
 use hcube_client::{Client, Message};
 use hcube_core::access::TopicPattern;
 use hcube_core::meta::TypedSettings;
-use hcube_core::meta::settings::CLEANUP_POLICY;
 use indicatif::ProgressBar;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -23,9 +22,9 @@ use super::files::{BackupReader, Manifest, TopicBackup};
 use crate::args::RestoreArgs;
 use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, some_names};
 use crate::transfer::message::ExactMessage;
-use crate::transfer::new_topic;
 use crate::transfer::snapshot::{self, SnapshotReader};
 use crate::transfer::writer::TopicWriter;
+use crate::transfer::{compaction, new_topic};
 
 /// Number of messages in each partition.
 type Counts = BTreeMap<u16, u64>;
@@ -245,7 +244,8 @@ impl Restore<'_> {
             consume_budget().await;
         }
         writer.finish(self.output).await?;
-        let stored = snapshot::details(&self.client, &topic.name).await?.topic;
+        let details = snapshot::details(&self.client, &topic.name).await?;
+        let stored = &details.topic;
         let ends: u64 = stored.partitions.iter().filter_map(|partition| partition.high_watermark).sum();
         if let Some(more @ 1..) = ends.checked_sub(topic.messages()) {
             self.output.info(format_args!(
@@ -255,7 +255,7 @@ impl Restore<'_> {
             ));
         }
         let target =
-            GroupTarget { client: &self.client, topic: &stored, source: &positions, output: self.output };
+            GroupTarget { client: &self.client, topic: stored, source: &positions, output: self.output };
         for group in &topic.groups {
             target.store(group).await?;
         }
@@ -266,15 +266,13 @@ impl Restore<'_> {
             ));
         }
         let running = target.store_kafka(&topic.kafka_groups, &existing.take(&topic.name)).await?;
-        let mut patch = TopicPatch::default();
-        patch.settings = topic
-            .settings
-            .iter()
-            .filter(|(name, _)| is_late(topic, name))
-            .map(|(name, value)| (name.clone(), Some(value.clone())))
-            .collect();
-        if is_ours && !patch.settings.is_empty() {
-            self.client.alter_topic_with(&topic.name, &patch).await?;
+        compaction::report_partitioner(topic.partitioner, &details, self.output);
+        if is_ours {
+            compaction::start(&self.client, &topic.name, &topic.settings, topic.may_have_holes, self.output)
+                .await?;
+        } else if TypedSettings::of(&topic.settings).compacts && details.compaction.is_none() {
+            self.output
+                .info(format_args!("to compact {0}, use `hcube topic alter {0} --compact`", topic.name));
         }
         Ok(running)
     }
@@ -283,7 +281,6 @@ impl Restore<'_> {
     async fn create(&self, topic: &TopicBackup) -> anyhow::Result<bool> {
         let name = &topic.name;
         let mut settings = new_topic(topic.partitions.len(), topic.retention, &topic.settings)?;
-        settings.settings.retain(|name, _| !is_late(topic, name));
         settings.partitioner = topic.partitioner;
         settings.owner.clone_from(&topic.owner);
         let mut created = self.client.create_topic_with(name, &settings).await;
@@ -302,13 +299,6 @@ impl Restore<'_> {
             created => Ok(created.map(|_| true)?),
         }
     }
-}
-
-/// Whether a setting is restored after the messages. Until then, an interrupted restore can compare them. Without `compact`, a retention
-/// that had no effect would have one.
-fn is_late(topic: &TopicBackup, setting: &str) -> bool {
-    TypedSettings::of(&topic.settings).compacts
-        && (setting == CLEANUP_POLICY || setting.starts_with("retention."))
 }
 
 /// Counts a message of the partition down. Returns false if none is left.

@@ -1,5 +1,7 @@
 //! Checks the topics that have asked for compaction.
 
+use std::collections::BTreeSet;
+
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::{CompactionMode, Partitioner};
 use hcube_cli_common::output::counted;
@@ -12,6 +14,8 @@ const TOPICS_MAX: usize = 50;
 const PARTITIONS_MAX: usize = 4;
 /// The newest offsets of a partition that are examined.
 const SAMPLE: u64 = 50;
+/// A partitioner is named if chance explains the same keys less often than once in this many samples.
+const ODDS_MIN: u64 = 1_000;
 
 pub async fn check(client: &Client) -> Vec<Finding> {
     let Ok(overview) = client.topic_overview(false).await else { return Vec::new() };
@@ -77,9 +81,12 @@ fn judge(topic: &Name, own: Partitioner, partitions: u16, sample: &[Message]) ->
             .is_none_or(|key| partitioner.partition(key, partitions) == message.partition)
     };
     let misplaced: Vec<&Message> = sample.iter().filter(|message| !fits(own, message)).collect();
-    let other = Partitioner::ALL
-        .into_iter()
-        .find(|other| !misplaced.is_empty() && misplaced.iter().all(|message| fits(*other, message)))?;
+    let keys: BTreeSet<_> = misplaced.iter().map(|message| &message.record.key).collect();
+    if u64::from(partitions).saturating_pow(u32::try_from(keys.len()).unwrap_or(u32::MAX)) < ODDS_MIN {
+        return None;
+    }
+    let other =
+        Partitioner::ALL.into_iter().find(|other| misplaced.iter().all(|message| fits(*other, message)))?;
     let detail = format!(
         "{topic} has the partitioner {own}, but a producer places keys with {other}; reads by key miss them"
     );
@@ -117,6 +124,7 @@ mod tests {
         let next_step =
             |sample: &[Message]| judge(&"t".parse().unwrap(), Partitioner::Murmur2, 6, sample)?.next_step;
         assert_eq!(next_step(&placed(Partitioner::Murmur2)), None);
+        assert_eq!(next_step(&placed(Partitioner::Crc32)[..3]), None, "a few keys may fit by chance");
         assert_eq!(
             next_step(&placed(Partitioner::Crc32)).unwrap(),
             "hcube topic alter t --partitioner crc32"

@@ -70,13 +70,14 @@ impl TopicCollector {
     /// Passes each sample on as soon as it arrives. Returns how long to wait at least between two rounds.
     pub async fn round(&mut self, visible: &[Name], mut on_sample: impl FnMut(Instant, Sample)) -> Duration {
         // The request for the state of the hypercube reports that no peer responds.
-        let Ok(topics) = self.client.list_topics_with_offsets().await else { return Duration::ZERO };
+        let Ok(overview) = self.client.topic_overview(true).await else { return Duration::ZERO };
+        let topics = overview.list.topics;
         let partitions: u32 = topics.iter().map(|topic| u32::from(topic.partitions)).sum();
         let ids: HashSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
         self.visits.retain(|id, _| ids.contains(id));
         let now = Instant::now();
         let next = self.choose(&topics, visible, now);
-        on_sample(now, Sample::Topics(topics));
+        on_sample(now, Sample::Topics(topics, overview.compaction));
         let client = &self.client;
         let requests = next.into_iter().map(|(id, name)| async move {
             let groups = tokio::time::timeout(GROUPS_TIMEOUT, client.groups(&name)).await;

@@ -7,7 +7,7 @@ use hcube_api::cluster::{Cluster, SlotPlacement, SlotState};
 use hcube_api::groups::{GroupDescription, GroupLag, GroupPartition, PutGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::label::Label;
-use hcube_api::topics::TopicSummary;
+use hcube_api::topics::{TopicCompaction, TopicSummary};
 use hcube_core::ids::Vertex;
 use hcube_core::topic::{Name, slot_of};
 
@@ -22,8 +22,8 @@ const CURRENT_SECONDS: u64 = 2;
 #[derive(Debug)]
 pub enum Sample {
     Cluster(Box<Cluster>),
-    /// All topics with their offsets.
-    Topics(Vec<TopicSummary>),
+    /// All topics with their offsets, and the compaction of those that have one.
+    Topics(Vec<TopicSummary>, BTreeMap<Name, TopicCompaction>),
     /// The consumer groups of a topic. `None` if they did not respond in time.
     Groups(Name, Option<Vec<GroupDescription>>),
     /// The groups of Kafka clients in all topics.
@@ -36,6 +36,7 @@ pub enum Sample {
 #[derive(Debug)]
 pub struct MeasuredTopic {
     pub summary: TopicSummary,
+    pub compaction: Option<TopicCompaction>,
     /// Rates of the partitions, in their order.
     partitions: Vec<CounterRate>,
     pub history: RateHistory,
@@ -61,7 +62,14 @@ pub struct MeasuredGroup {
 impl MeasuredTopic {
     fn new(summary: TopicSummary) -> Self {
         let (partitions, groups) = (Vec::new(), Vec::new());
-        Self { summary, partitions, history: RateHistory::default(), groups, groups_measured_at: None }
+        Self {
+            summary,
+            compaction: None,
+            partitions,
+            history: RateHistory::default(),
+            groups,
+            groups_measured_at: None,
+        }
     }
 
     fn record(&mut self, at: Instant) {
@@ -111,6 +119,19 @@ impl MeasuredTopic {
             self.groups.push(group);
         }
         self.groups.sort_by_key(|group| group.kafka_members.is_some());
+    }
+
+    /// The number of stored messages. `None` if a partition has no leader.
+    pub fn messages(&self) -> Option<u64> {
+        (0..self.summary.partitions).map(|partition| self.partition_messages(partition)).sum()
+    }
+
+    pub fn partition_messages(&self, partition: u16) -> Option<u64> {
+        let index = usize::from(partition);
+        match self.compaction.as_ref().and_then(|compaction| compaction.partitions.get(index)) {
+            Some(compacted) => compacted.map(|compacted| compacted.messages),
+            None => self.summary.offsets.get(index)?.messages(),
+        }
     }
 
     /// Messages per second. `None` until it has been measured twice.
@@ -243,7 +264,7 @@ impl Measurements {
                 self.cluster = Some(*cluster);
                 self.record_peers();
             }
-            Sample::Topics(summaries) => {
+            Sample::Topics(summaries, mut compactions) => {
                 let mut before = std::mem::take(&mut self.topics);
                 for summary in summaries {
                     // A topic that was deleted and created again has another ID.
@@ -252,6 +273,7 @@ impl Measurements {
                         Some(topic) => MeasuredTopic { summary, ..topic },
                         None => MeasuredTopic::new(summary),
                     };
+                    topic.compaction = compactions.remove(&topic.summary.name);
                     topic.record(at);
                     self.topics.insert(topic.summary.name.clone(), topic);
                 }

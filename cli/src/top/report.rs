@@ -87,7 +87,7 @@ pub fn report(data: &Measurements) -> Option<TopReport> {
     let topics = data.topics.values().map(|topic| TopicReport {
         name: topic.summary.name.clone(),
         partitions: topic.summary.partitions,
-        messages: topic.summary.messages(),
+        messages: topic.messages(),
         messages_per_second: topic.per_second().map(round),
     });
     let kafka_groups = data.groups().filter_map(|group| {

@@ -3,7 +3,6 @@
 use hcube_api::cluster::{MemberState, MemberSummary, SlotPlacement, SlotState};
 use hcube_api::groups::{GroupLag, GroupPartition};
 use hcube_api::label::Label;
-use hcube_api::topics::OffsetRange;
 use hcube_cli_common::output::{grouped, one_line};
 use hcube_cli_common::route::joined;
 use hcube_core::topic::Name;
@@ -14,7 +13,7 @@ use super::table::{ColumnKind, Tone, ToneCell, ViewColumn, ViewRow, ViewTable};
 use super::view::View;
 use crate::cluster::state_name;
 use crate::group::about;
-use crate::topic::retention_text;
+use crate::topic::{cleanup_text, is_compacted};
 
 /// Returns the table of a view.
 pub fn table_of(view: &View, data: &Measurements) -> ViewTable {
@@ -164,10 +163,10 @@ fn topics(data: &Measurements) -> ViewTable {
                 summary.name.as_str().into(),
                 rate_cell(topic.per_second()),
                 history.sparkline(TREND_WIDTH, history.max()).into(),
-                optional(summary.messages()),
+                optional(topic.messages()),
                 number(summary.partitions.into()),
                 number(summary.groups.into()),
-                retention_text(summary.retention).into(),
+                cleanup_text(summary.retention, is_compacted(topic.compaction.as_ref())).into(),
             ],
             view: View::Topic(summary.name.clone()),
             rank: topic.per_second().unwrap_or(-1.0),
@@ -297,7 +296,6 @@ fn partitions(
     });
     for (topic, (partition, slot)) in topics.filter(|(topic, (_, slot))| is_meant(topic, slot)) {
         let (name, rate) = (&topic.summary.name, topic.partition_per_second(partition));
-        let offsets = topic.summary.offsets.get(usize::from(partition));
         rows.push(ViewRow {
             key: format!("{name}/{partition}"),
             cells: vec![
@@ -306,7 +304,7 @@ fn partitions(
                 slot.slot.to_string().into(),
                 leader_cell(slot.leader.as_ref()),
                 joined(&slot.replicas, " ").into(),
-                optional(offsets.and_then(OffsetRange::messages)),
+                optional(topic.partition_messages(partition)),
                 rate_cell(rate),
             ],
             view: if with_topic { View::Topic(name.clone()) } else { View::Slot(slot.slot) },

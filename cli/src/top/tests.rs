@@ -1,11 +1,14 @@
 //! Frames and keys of `hcube top`, with made-up samples.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hcube_api::cluster::{Cluster, MemberState, MemberSummary, SlotPlacement, SlotState};
 use hcube_api::groups::{GroupDescription, GroupLag, GroupOrder, GroupPartition};
 use hcube_api::label::Label;
-use hcube_api::topics::{OffsetRange, RetentionPolicy, TopicSummary};
+use hcube_api::topics::{
+    CompactionMode, OffsetRange, PartitionCompaction, RetentionPolicy, TopicCompaction, TopicSummary,
+};
 use hcube_core::cube::Cube;
 use hcube_core::ids::{NodeId, Slot, TopicId, Vertex};
 use hcube_core::topic::Name;
@@ -91,7 +94,7 @@ fn data(cluster: &Cluster) -> (Measurements, Instant) {
         now = begin + Duration::from_secs(second);
         let orders = topic(&orders, 5_000 + second * 100);
         let billing = group("billing", &orders, 3_000 - second * 50);
-        data.record(now, Sample::Topics(vec![orders, topic(&quakes, 1234)]));
+        data.record(now, Sample::Topics(vec![orders, topic(&quakes, 1234)], BTreeMap::new()));
         data.record(now, Sample::Groups(name("orders"), Some(vec![billing])));
         data.record(now, Sample::Cluster(Box::new(cluster.clone())));
     }
@@ -182,7 +185,7 @@ fn the_selection_follows_its_row_when_the_order_changes() {
     assert_eq!(selected(&state, &data), (1, "quakes".to_owned()));
     let busy = topic(&data.topics[&name("quakes")].summary, 1_000_000);
     let orders = data.topics[&name("orders")].summary.clone();
-    data.record(now + Duration::from_secs(1), Sample::Topics(vec![orders, busy]));
+    data.record(now + Duration::from_secs(1), Sample::Topics(vec![orders, busy], BTreeMap::new()));
     assert_eq!(selected(&state, &data), (0, "quakes".to_owned()));
 }
 
@@ -191,9 +194,23 @@ fn a_topic_that_was_created_again_has_no_rate() {
     let (mut data, now) = data(&cluster(8, &[]));
     assert_eq!(data.topics[&name("orders")].per_second(), Some(400.0));
     let again = summary("orders", 9, 4);
-    data.record(now + Duration::from_secs(1), Sample::Topics(vec![topic(&again, 3)]));
+    data.record(now + Duration::from_secs(1), Sample::Topics(vec![topic(&again, 3)], BTreeMap::new()));
     assert_eq!(data.topics[&name("orders")].per_second(), None);
     assert_eq!(data.topics.len(), 1);
+}
+
+#[test]
+fn a_compacted_topic_has_fewer_messages_than_offsets() {
+    let (mut data, now) = data(&cluster(8, &[]));
+    let mut partition = PartitionCompaction::default();
+    partition.messages = 7;
+    for (partitions, messages) in
+        [(vec![Some(partition); 2], Some(14)), (vec![Some(partition), None], None), (Vec::new(), Some(200))]
+    {
+        let compaction = [(name("t"), TopicCompaction::new(CompactionMode::On, partitions))].into();
+        data.record(now, Sample::Topics(vec![topic(&summary("t", 9, 2), 100)], compaction));
+        assert_eq!(data.topics[&name("t")].messages(), messages);
+    }
 }
 
 #[test]

@@ -14,9 +14,9 @@ use serde_json::json;
 use crate::args::topic::CopyArgs;
 use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
 use crate::transfer::message::ExactMessage;
-use crate::transfer::new_topic;
 use crate::transfer::snapshot::{self, SnapshotReader};
 use crate::transfer::writer::TopicWriter;
+use crate::transfer::{compaction, new_topic};
 
 /// Copies the messages that are stored when the command starts, and the consumer groups.
 pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     let client = connection.patient_client()?;
     let mut reader = SnapshotReader::new(&client, &source);
     let first = reader.next_chunk().await?;
-    let details = open_target(&client, &source, to, output).await?;
+    let (details, is_new) = open_target(&client, &source, to, output).await?;
     let target = &details.topic;
     let mut positions = Positions::new(&groups, &kafka_groups);
     let stored = details.messages();
@@ -59,6 +59,11 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         let begun = message_count(count);
         format!("the copy in {to} is incomplete, with about {begun}; delete the topic before you copy again")
     })?;
+    if is_new {
+        compaction::start(&client, to, &source.settings, compaction::may_have_holes(&source), output).await?;
+    } else if is_aligned {
+        compaction::report_partitioner(source.partitioner, &details, output);
+    }
     if !reader.has_times {
         output.info("not kept, because the peers have an earlier version: the times and the settings of Kafka clients");
     }
@@ -86,14 +91,14 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     if output.is_json() { output.json(&json!({ "from": from, "to": to, "messages": count })) } else { Ok(()) }
 }
 
-/// Returns the target, and creates it like the source if it does not exist.
+/// Returns the target and whether it is new. Creates it like the source if it does not exist.
 async fn open_target(
     client: &Client,
     source: &TopicDetails,
     to: &Name,
     output: &Output,
-) -> anyhow::Result<TopicDetails> {
-    match client.describe_topic(to).await {
+) -> anyhow::Result<(TopicDetails, bool)> {
+    let is_new = match client.describe_topic(to).await {
         Err(error) if error.code() == Some(Code::UnknownTopic) => {
             let mut settings =
                 new_topic(source.topic.partitions.len(), source.topic.retention, &source.settings)?;
@@ -101,11 +106,12 @@ async fn open_target(
             settings.partitioner = source.partitioner;
             client.create_topic_with(to, &settings).await?;
             output.info(format_args!("{to} created"));
+            true
         }
-        known => drop(known?),
-    }
+        known => known.map(|_| false)?,
+    };
     // The response to the creation may come before the leaders are known.
-    snapshot::details(client, to).await
+    Ok((snapshot::details(client, to).await?, is_new))
 }
 
 /// Copies `messages`, and then the rest of the reader.

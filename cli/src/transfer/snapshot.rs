@@ -50,6 +50,8 @@ pub enum Overtaken {
         "tombstones are removed faster than the topic is read, so deleted keys could come back; raise its delete.retention.ms"
     )]
     Tombstones,
+    #[error("the compaction of the topic began while it was read; run the command again")]
+    Compaction,
 }
 
 /// Reads the messages that a topic had when it was described. Of a compacted one, it also reads those that have replaced one of them.
@@ -61,8 +63,6 @@ pub struct SnapshotReader {
     partitions: Vec<PartitionReader>,
     /// False if a peer is too old to send the times of Kafka producers.
     pub has_times: bool,
-    /// Whether an offset between two messages had none.
-    pub has_holes: bool,
 }
 
 struct PartitionReader {
@@ -72,6 +72,11 @@ struct PartitionReader {
     end: u64,
     /// The horizon of its tombstones at the start, if the topic is compacted.
     horizon: Option<u64>,
+    /// Whether an earlier response had messages.
+    is_continued: bool,
+    /// The first offset from that horizon on that had no message in a later response. It may have had the tombstone of a value that was
+    /// read before.
+    first_hole: Option<u64>,
 }
 
 impl SnapshotReader {
@@ -84,6 +89,8 @@ impl SnapshotReader {
                 next: stored.start_offset.unwrap_or(0),
                 end,
                 horizon: horizon(details, partition),
+                is_continued: false,
+                first_hole: None,
             }
         });
         Self {
@@ -93,7 +100,6 @@ impl SnapshotReader {
             from: Start::Earliest,
             partitions: partitions.collect(),
             has_times: true,
-            has_holes: false,
         }
     }
 
@@ -116,6 +122,7 @@ impl SnapshotReader {
             for frame in frames {
                 self.take(&frame, marks.0.get(&frame.partition).copied().unwrap_or(0), &mut messages)?;
             }
+            self.partitions.iter_mut().for_each(|at| at.is_continued = at.read.messages > 0);
             if self
                 .partitions
                 .iter()
@@ -141,13 +148,14 @@ impl SnapshotReader {
 
     /// A tombstone that was removed meanwhile may belong to a value that was read before.
     async fn check_tombstones(&self) -> anyhow::Result<()> {
-        if !self.has_holes {
+        if self.partitions.iter().all(|at| at.first_hole.is_none()) {
             return Ok(());
         }
         let now = details(&self.client, &self.topic).await?;
-        let has_moved =
-            |at: &PartitionReader| horizon(&now, at.read.partition).unwrap_or(0) > at.horizon.unwrap_or(0);
-        if self.partitions.iter().any(has_moved) { Err(Overtaken::Tombstones.into()) } else { Ok(()) }
+        let is_passed = |at: &PartitionReader| {
+            at.first_hole.is_some_and(|hole| horizon(&now, at.read.partition).unwrap_or(0) > hole)
+        };
+        if self.partitions.iter().any(is_passed) { Err(Overtaken::Tombstones.into()) } else { Ok(()) }
     }
 
     async fn pull(&mut self) -> anyhow::Result<(Vec<BatchFrame>, Cursor, HighWatermarks)> {
@@ -185,7 +193,10 @@ impl SnapshotReader {
         };
         let follows_hole = base_offset > at.next && (at.read.messages > 0 || at.horizon.is_some());
         if follows_hole || frame.batch.is_sparse() {
-            self.has_holes = true;
+            if at.horizon.is_none() {
+                return Err(Overtaken::Compaction.into());
+            }
+            // The messages that have replaced the missing ones are stored before this offset.
             at.end = at.end.max(high_watermark);
         }
         if base_offset >= at.end {
@@ -194,14 +205,15 @@ impl SnapshotReader {
         let records = frame.batch.exact_records(leader_ms, self.has_append_times);
         let records = records
             .with_context(|| format!("cannot decode offset {base_offset} of partition {partition}"))?;
-        for (offset, record) in
-            frame.offsets().zip(records).filter(|(offset, _)| (at.next..at.end).contains(offset))
-        {
+        let wanted = at.next..at.end;
+        for (offset, record) in frame.offsets().zip(records).filter(|(offset, _)| wanted.contains(offset)) {
+            at.skip_to(offset);
+            at.next += 1;
             at.read.first_offset = if at.read.messages == 0 { offset } else { at.read.first_offset };
             at.read.messages += 1;
             messages.push(ExactMessage { partition, offset, leader_ms, record });
         }
-        at.next = at.next.max(frame.end());
+        at.skip_to(frame.end().min(at.end));
         Ok(())
     }
 }
@@ -210,8 +222,40 @@ impl PartitionReader {
     fn is_finished(&self) -> bool {
         self.next >= self.end
     }
+
+    /// Passes offsets without a message.
+    fn skip_to(&mut self, offset: u64) {
+        if self.is_continued && self.first_hole.is_none() {
+            self.first_hole =
+                self.horizon.map(|horizon| horizon.max(self.next)).filter(|hole| *hole < offset);
+        }
+        self.next = self.next.max(offset);
+    }
 }
 
 fn horizon(details: &TopicDetails, partition: u16) -> Option<u64> {
     Some((*details.compaction.as_ref()?.partitions.get(usize::from(partition))?)?.horizon)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_holes_in_later_responses_and_above_the_horizon_may_hide_a_deletion() {
+        for (is_continued, horizon, offsets, first_hole) in [
+            (true, Some(3), [10, 14, 20], Some(10)),
+            (true, Some(12), [11, 14, 20], Some(12)),
+            (true, Some(14), [14, 14, 20], Some(14)),
+            (true, Some(20), [11, 14, 20], None),
+            (true, Some(3), [10, 10, 9], None),
+            (false, Some(3), [11, 14, 20], None),
+            (true, None, [11, 14, 20], None),
+        ] {
+            let read = ReadPartition { partition: 0, first_offset: 0, messages: 1 };
+            let mut at = PartitionReader { read, next: 10, end: 30, horizon, is_continued, first_hole: None };
+            offsets.into_iter().for_each(|offset| at.skip_to(offset));
+            assert_eq!(at.first_hole, first_hole, "{horizon:?}, {offsets:?}");
+        }
+    }
 }
