@@ -95,8 +95,18 @@ fn the_first_release_is_upgraded_under_load() {
     released["image"] = load_test_image("released").into();
     let demo = Hypercube::apply(&namespace, "demo", &released, 3);
     assert_eq!(level(&demo.get()), Some(1));
+    demo.create_topic("prices", 1);
+    let _ = demo.hcube(&["publish", "prices", "1", "2", "3", "--key", "tea"]).ok();
     demo.under_load(3, |progress| {
         roll("from the first release", &demo, &json!({ "image": null }), progress, |_| {});
         let _ = demo.wait_until("has the newest level", |object| level(object) == Some(NEWEST_LEVEL));
+        // Messages that the release has stored can be compacted.
+        let pulled = || demo.hcube(&["pull", "prices"]).ok();
+        assert_eq!(pulled(), "1\n2\n3\n");
+        let _ = demo
+            .hcube(&["topic", "alter", "prices", "--compact", "--config", "max.compaction.lag.ms=1"])
+            .ok();
+        hcube_tests::eventually("the compaction", seconds(90), || (pulled() == "3\n").then_some(()));
+        assert_eq!(demo.hcube(&["get", "prices", "tea"]).ok(), "3\n");
     });
 }

@@ -15,6 +15,9 @@ fn declared_topics_are_created_repaired_and_deleted() {
     let here = json!({ "name": "demo" });
     let there = json!({ "name": "demo", "namespace": namespace.name });
 
+    // Its compaction runs during the other checks.
+    declare_compacted_topic(&demo, &namespace);
+
     other.apply(&[topic(
         "earthquakes",
         &there,
@@ -38,6 +41,7 @@ fn declared_topics_are_created_repaired_and_deleted() {
     let _ = other.wait_until("hctopic", "earthquakes", "counts its messages", seconds(90), counted);
 
     drift_is_repaired(&demo, &namespace);
+    the_topic_is_compacted(&demo, &namespace);
 
     // `DeleteIfEmpty` deletes only empty topics, `Delete` deletes all, and the default keeps them.
     namespace.apply(&[
@@ -76,6 +80,40 @@ fn a_topic_in_a_forbidden_namespace_is_stalled() {
     let _ = demo.patch(&json!({ "allowedNamespaces": { "from": "All" } })).ok();
     let _ = other.wait_until("hctopic", "t", "is Ready", seconds(60), is_ready);
     assert!(demo.topic(&name).is_some());
+}
+
+/// Creates the topic `prices`, with three messages of one key.
+fn declare_compacted_topic(demo: &Hypercube<'_>, namespace: &Namespace) {
+    let compaction = json!({ "maxLagSeconds": 1, "dirtyPercent": 10, "tombstoneSeconds": 3600 });
+    let compacted = json!({ "partitions": 2, "compaction": compaction, "partitioner": "murmur2" });
+    namespace.apply(&[topic("prices", &json!({ "name": "demo" }), &compacted)]);
+    let _ = namespace.wait_until("hctopic", "prices", "is Ready", seconds(60), is_ready);
+    let created = hcube_tests::eventually("the declared compaction", seconds(20), || {
+        demo.topic("prices").filter(|topic| topic["compaction"]["mode"] == "on")
+    });
+    let settings = json!({
+        "cleanup.policy": "compact",
+        "delete.retention.ms": "3600000",
+        "max.compaction.lag.ms": "1000",
+        "min.cleanable.dirty.ratio": "0.1",
+    });
+    assert_eq!((&created["settings"], &created["partitioner"]), (&settings, &"murmur2".into()), "{created}");
+    let _ = demo.hcube(&["publish", "prices", "1", "2", "3", "--key", "tea"]).ok();
+}
+
+/// The status counts messages and not offsets, and the operator turns the compaction on again.
+fn the_topic_is_compacted(demo: &Hypercube<'_>, namespace: &Namespace) {
+    hcube_tests::eventually("one message", seconds(90), || {
+        (demo.hcube(&["pull", "prices"]).ok() == "3\n").then_some(())
+    });
+    assert_eq!(demo.hcube(&["get", "prices", "tea"]).ok(), "3\n");
+    let _ = demo.hcube(&["topic", "alter", "prices", "--delete-config", "cleanup.policy"]).ok();
+    let _ = namespace.kubectl(&["annotate", "hctopic", "prices", "touched=altered"]).ok();
+    hcube_tests::eventually("the repaired compaction", seconds(60), || {
+        demo.topic("prices").filter(|topic| topic["compaction"]["mode"] == "on")
+    });
+    let is_counted = |object: &Value| object["status"]["messages"] == 1;
+    let _ = namespace.wait_until("hctopic", "prices", "counts one message", seconds(90), is_counted);
 }
 
 /// The operator reverts changes of retention and re-creates a deleted topic.
