@@ -89,6 +89,10 @@ pub enum Failpoint {
     TombstonesDroppedEarly,
     /// A follower serves a compacted topic, however stale it is.
     FollowerServesCompacted,
+    /// A leader serves a compacted topic without confirming that it still leads.
+    ReplacedLeaderServesCompacted,
+    /// A new leader that is behind with its compaction lets the wait of tombstones go on.
+    TombstoneWaitNotRestarted,
     /// A stored hole is read beyond the end of its chunk.
     HoleNotCut,
     /// A consumer group that skips a hole also skips the record after it.
@@ -97,7 +101,7 @@ pub enum Failpoint {
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 45] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -139,6 +143,8 @@ impl Failpoint {
         Self::SendersMarksTaken,
         Self::TombstonesDroppedEarly,
         Self::FollowerServesCompacted,
+        Self::ReplacedLeaderServesCompacted,
+        Self::TombstoneWaitNotRestarted,
         Self::HoleNotCut,
         Self::SkipPassesRecord,
     ];

@@ -51,6 +51,8 @@ impl InjectedBug {
                     | F::SendersMarksTaken
                     | F::TombstonesDroppedEarly
                     | F::FollowerServesCompacted
+                    | F::ReplacedLeaderServesCompacted
+                    | F::TombstoneWaitNotRestarted
                     | F::HoleNotCut
                     | F::SkipPassesRecord
             )

@@ -115,7 +115,8 @@ impl Peer {
             }
             (SlotCommand::LogStart { .. }, _) => self.flushes.records_deleted(shard),
             (SlotCommand::Compact { partition, .. }, _) => {
-                self.compactions.add_due((shard, *partition), self.now.mono_ms)
+                self.compactions.add_due((shard, *partition), self.now.mono_ms);
+                self.retry_parked(Some(shard));
             }
             // Publishes wait for the new time.
             (SlotCommand::ChangeTime(_), _) => self.retry_parked(Some(shard)),
@@ -219,6 +220,7 @@ impl Peer {
             leadership.ready_ms = ready_ms;
         }
         self.close_deleted(shard);
+        self.end_tombstone_waits(shard);
         self.start_group_timers(shard);
         self.update_coordinated();
         self.retry_parked(Some(shard));

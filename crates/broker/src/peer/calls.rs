@@ -90,6 +90,8 @@ pub(super) struct Call {
     pub may_be_executed: bool,
     /// Whether the leader has confirmed its leadership for this call, so that its state is current.
     pub confirmed: bool,
+    /// The monotonic time at which that confirmation began, in milliseconds.
+    pub confirming_ms: u64,
     /// Set while the call takes part in coalescing.
     pub poll: Option<PollKey>,
     /// The connection of this peer whose publishes keep their order.
@@ -114,6 +116,7 @@ impl Call {
             tries: 0,
             may_be_executed: false,
             confirmed: false,
+            confirming_ms: 0,
             poll: None,
             connection: None,
             order: None,

@@ -137,7 +137,27 @@ impl SlotReplica {
     }
 }
 
+fn compact(partition: PartitionId, decision: CompactionDecision) -> SlotCommand {
+    let CompactionDecision { below, horizon, next_horizon, since_ms } = decision;
+    SlotCommand::Compact { partition, below, horizon, next_horizon, since_ms }
+}
+
 impl Peer {
+    /// Ends the wait of tombstones whose values a new leader still has. Reads of those values wait for it.
+    pub(super) fn end_tombstone_waits(&mut self, shard: ShardId) {
+        let partitions = self.slots.get(&shard).into_iter().flat_map(|replica| replica.slot.partitions());
+        let commands = partitions.filter(|(_, state)| state.has_values_of_waiting_tombstones()).map(
+            |(partition, state)| {
+                let decision = state.compaction().decision;
+                compact(partition, CompactionDecision { next_horizon: decision.horizon, ..decision })
+            },
+        );
+        for command in commands.collect::<Vec<_>>() {
+            // The next decision repeats a proposal that is dropped.
+            let _dropped = self.propose_command(shard, &command, None);
+        }
+    }
+
     /// Proposes how far to compact the partitions of a slot that this peer leads.
     pub(super) fn decide_compactions(&mut self, shard: ShardId, time: DecisionTime) {
         let Some(replica) = self.slots.get(&shard).filter(|_| self.meta.feature_level >= feature::COMPACTION)
@@ -151,14 +171,7 @@ impl Peer {
                 .may_have_holes(partition.0)
                 .then(|| CompactionRules::of(self.meta.annotations(partition.0)))??;
             let decision = state.decide_compaction(&rules, time, holds_horizon);
-            let CompactionDecision { below, horizon, next_horizon, since_ms } = decision;
-            (decision != state.compaction().decision).then_some(SlotCommand::Compact {
-                partition,
-                below,
-                horizon,
-                next_horizon,
-                since_ms,
-            })
+            (decision != state.compaction().decision).then(|| compact(partition, decision))
         };
         for command in replica.slot.partitions().filter_map(decide).collect::<Vec<_>>() {
             // If the proposal is dropped, the next run or the next leader decides again.

@@ -274,6 +274,9 @@ impl Peer {
 
     /// Confirms the leadership before a read (read index), so that the local state is current.
     pub(super) fn confirm(&mut self, id: CallId, shard: ShardId) {
+        if let Some(call) = self.calls.get_mut(id) {
+            call.confirming_ms = self.now.mono_ms;
+        }
         match self.shards.read_index(shard, id) {
             Ok(()) => self.calls.set_state(id, CallState::ReadIndex),
             Err(_) => self.park(id),
@@ -282,8 +285,11 @@ impl Peer {
 
     /// Continues a call after the leadership is confirmed and the state is current.
     pub(super) fn serve_confirmed(&mut self, id: CallId, shard: ShardId) {
-        if let Some(call) = self.calls.get_mut(id) {
-            call.confirmed = true;
+        let Some(call) = self.calls.get_mut(id) else { return };
+        call.confirmed = true;
+        let began_ms = Some(call.confirming_ms);
+        if let Some(leadership) = self.leadership_mut(shard) {
+            leadership.confirmed_ms = leadership.confirmed_ms.max(began_ms);
         }
         let Some(call) = self.calls.get(id) else { return };
         if let Request::TimeIndex { topic, partition, learned: Some(span) } = &call.request

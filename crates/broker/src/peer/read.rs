@@ -17,6 +17,9 @@ const PULL_BYTES_MAX: u32 = 8 << 20;
 /// How often a read is planned again because its records were moved.
 const READ_TRIES: u32 = 5;
 
+/// A leader serves compacted topics for this many milliseconds after a confirmation of its leadership has begun.
+const CONFIRMATION_MS: u64 = 100;
+
 /// How to continue a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum PullStep {
@@ -80,7 +83,11 @@ impl Peer {
                 self.actions.push(Action::Read { token: ReadToken(id), plan });
             }
             Ok(PullStep::Poll { from }) => self.poll(id, from),
-            Ok(PullStep::Confirm) => self.confirm(id, shard),
+            Ok(PullStep::Confirm) => {
+                // A poll that was woken by a record no longer ends with its wait time.
+                self.calls.wake_at(id, u64::MAX);
+                self.confirm(id, shard);
+            }
             Ok(PullStep::RedirectToLeader) => self.redirect_to_leader(id),
             Err(blocked) => self.blocked(id, blocked),
         }
@@ -119,6 +126,13 @@ impl Peer {
         }
         // Otherwise the local state may be too old to decide.
         let is_final = call.confirmed || pull.replica.is_some();
+        let read = |from: u64, timestamp_ms: u64| {
+            // A leader that was paused or cut off may have been replaced long ago.
+            if is_compacted && leads && !is_final && !self.was_just_confirmed(shard) {
+                return Ok(PullStep::Confirm);
+            }
+            self.read_step(shard, pull, from, timestamp_ms)
+        };
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
             if from < start || (from > end && pull.replica.is_none()) {
@@ -131,21 +145,25 @@ impl Peer {
             }
         };
         match pull.from {
-            StartPosition::Offset(from) if (start..end).contains(&from) => {
-                self.read_step(shard, pull, from, 0)
-            }
+            StartPosition::Offset(from) if (start..end).contains(&from) => read(from, 0),
             StartPosition::Offset(from) => no_record_at(from),
-            StartPosition::Earliest if start < end => self.read_step(shard, pull, start, 0),
+            StartPosition::Earliest if start < end => read(start, 0),
             StartPosition::Earliest => no_record_at(start),
             StartPosition::Latest if is_final => Ok(self.no_records(shard, pull, end)),
             StartPosition::Timestamp(timestamp_ms) if is_final => {
                 match state.chunk_at_timestamp(timestamp_ms) {
-                    Some(chunk) => self.read_step(shard, pull, chunk.first.max(start), timestamp_ms),
+                    Some(chunk) => read(chunk.first.max(start), timestamp_ms),
                     None => Ok(self.no_records(shard, pull, end)),
                 }
             }
             StartPosition::Latest | StartPosition::Timestamp(_) => Ok(decide_later()),
         }
+    }
+
+    fn was_just_confirmed(&self, shard: ShardId) -> bool {
+        let confirmed_ms = self.leadership(shard).and_then(|leadership| leadership.confirmed_ms);
+        confirmed_ms.is_some_and(|confirmed_ms| self.now.mono_ms <= confirmed_ms + CONFIRMATION_MS)
+            || failpoints::is_enabled(Failpoint::ReplacedLeaderServesCompacted)
     }
 
     /// Plans to read from an offset, without batches that are older than the timestamp.

@@ -21,6 +21,8 @@ pub(super) struct Leadership {
     pub since_tick: u64,
     /// The monotonic time at which the leader became ready, in milliseconds.
     pub ready_ms: u64,
+    /// The monotonic time at which the last successful confirmation of the leadership began, in milliseconds.
+    pub confirmed_ms: Option<u64>,
     pub disk_lag: DiskLag,
     pub attempts: AcceptedAttempts,
 }

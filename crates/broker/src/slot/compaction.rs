@@ -1,5 +1,6 @@
 //! Decides how far to compact a partition.
 
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::meta::settings::CompactionRules;
 
 use super::marks::{CompactionDecision, CompactionState};
@@ -34,12 +35,21 @@ impl PartitionState {
             || marks.purged.max(self.log_start()) < decision.horizon
     }
 
-    /// Whether this replica may still have a value whose tombstone is gone on another one. A reader that received the value here and
-    /// continued there would keep it for ever.
+    /// Whether this replica may still have a value whose tombstone is gone on another one, or is waiting to go. A reader that received the
+    /// value here might never see the tombstone.
     #[must_use]
     pub fn may_have_deleted_values(&self, from: u64) -> bool {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(from) < decision.horizon
+            || (self.has_values_of_waiting_tombstones() && from < decision.next_horizon)
+    }
+
+    /// A new leader may be behind its predecessor. It has to end the wait of these tombstones before it delivers their values.
+    #[must_use]
+    pub fn has_values_of_waiting_tombstones(&self) -> bool {
+        let CompactionState { decision, marks } = self.compaction();
+        marks.compacted.max(self.log_start()).max(decision.horizon) < decision.next_horizon
+            && !failpoints::is_enabled(Failpoint::TombstoneWaitNotRestarted)
     }
 
     /// The leader's next decision. `holds_horizon` keeps all tombstones for now.
@@ -52,9 +62,11 @@ impl PartitionState {
     ) -> CompactionDecision {
         let CompactionState { mut decision, marks } = self.compaction();
         let compacted = marks.compacted.max(self.log_start());
-        if decision.next_horizon > decision.horizon {
-            if compacted < decision.next_horizon || decision.since_ms > time.now_ms {
-                // A new leader may have delivered such values until now, or the clocks went back.
+        if self.has_values_of_waiting_tombstones() {
+            decision.next_horizon = decision.horizon;
+        } else if decision.next_horizon > decision.horizon {
+            if decision.since_ms > time.now_ms {
+                // The clocks went back.
                 decision.since_ms = time.now_ms;
             } else if !holds_horizon && time.has_passed(decision.since_ms, rules.tombstone_ms) {
                 decision.horizon = decision.next_horizon;
@@ -72,13 +84,14 @@ impl PartitionState {
 
     /// The end of the records from `below` on that may be compacted, if that is due.
     fn due_end(&self, rules: &CompactionRules, time: DecisionTime, below: u64) -> Option<u64> {
-        let is_older = |chunk: &Chunk, age_ms| time.has_passed(chunk.timestamp_ms, age_ms);
+        // Only the minimum lag is a promise. After a jump of the clocks, the other ages merely cause an early compaction.
+        let is_older = |chunk: &Chunk, age_ms| chunk.timestamp_ms.saturating_add(age_ms) <= time.now_ms;
         let spared_ms = SPARED_MS.min(rules.lag_max_ms).min(rules.segment_ms);
         let mut newer_bytes: u64 = self.chunks_from(below).map(|chunk| chunk.bytes).sum();
         let clean_bytes = self.bytes() - newer_bytes;
         let dirty = self.chunks_from(below).take_while(|chunk| {
             newer_bytes -= chunk.bytes;
-            is_older(chunk, rules.lag_min_ms)
+            (rules.lag_min_ms == 0 || time.has_passed(chunk.timestamp_ms, rules.lag_min_ms))
                 && (is_older(chunk, spared_ms) || newer_bytes >= rules.segment_bytes)
         });
         let (dirty_bytes, end) =
@@ -142,7 +155,10 @@ mod tests {
             );
         }
         let after_a_jump = DecisionTime { now_ms: 99_000, keep_until_ms: 10_000 };
-        assert_eq!(partition().decide_compaction(&RULES, after_a_jump, false).below, 0);
+        let below = |lag_min_ms| {
+            partition().decide_compaction(&CompactionRules { lag_min_ms, ..RULES }, after_a_jump, false).below
+        };
+        assert_eq!([below(0), below(1)], [10, 0]);
     }
 
     #[test]
@@ -160,8 +176,13 @@ mod tests {
         );
         // A new leader that is behind starts the wait again.
         assert_eq!(
-            [decide(0, 1_200_000, false), decide(10, 2_199_000, false), decide(10, 2_200_000, true)],
-            [0, 0, 0]
+            [
+                decide(0, 1_200_000, false),
+                decide(10, 1_200_000, false),
+                decide(10, 2_199_000, false),
+                decide(10, 2_200_000, true)
+            ],
+            [0, 0, 0, 0]
         );
         assert_eq!(decide(10, 2_200_000, false), 9);
     }

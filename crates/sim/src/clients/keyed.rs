@@ -12,14 +12,10 @@ use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
 use hcube_core::rng::Rng;
 
 use super::publisher::encode;
-use crate::invariants::tables::{self, Table, TableHistory};
+use crate::invariants::tables::{self, IN_TIME_US, TOMBSTONE_MS, Table, TableHistory};
 use crate::invariants::violated;
 use crate::streams::once_in;
 
-/// How long tombstones stay, in milliseconds.
-pub(crate) const TOMBSTONE_MS: u64 = 3_000;
-/// A reader that needs less time than this misses no tombstone. The clocks of peers differ by half a second.
-const IN_TIME_US: u64 = (TOMBSTONE_MS - 1_000) * 1_000;
 /// Keys that are written at one time. The window moves on, so that a wrong value is not repaired by a later one.
 const KEYS: u64 = 24;
 
@@ -64,7 +60,7 @@ impl KeyedClient {
         }
     }
 
-    pub fn handle_answer(&mut self, context: &mut KeyedContext<'_>, answer: Answer) {
+    pub fn handle_answer(&mut self, context: &mut KeyedContext<'_>, sent_us: u64, answer: Answer) {
         match (self, answer) {
             (Self::Writer(writer), Answer::Published { base_offset, .. }) => {
                 let (_, records) = writer.in_flight.take().expect("only a batch in flight is acknowledged");
@@ -73,7 +69,7 @@ impl KeyedClient {
             }
             (client, Answer::Pulled { from, batches, high_watermark, .. }) => {
                 let (records, end) = tables::records(from, &batches);
-                context.history.observe_read(from..end, records.clone());
+                context.history.observe_read(sent_us, from..end, records.clone());
                 match client {
                     Self::Reader(reader) => reader.handle_read(context, &records, end, high_watermark),
                     Self::Consumer(consumer) => consumer.handle_read(context, &records, end),

@@ -38,6 +38,20 @@ pub(crate) fn apply(table: &mut Table, record: &Record) {
     }
 }
 
+/// How long tombstones stay, in milliseconds.
+pub(crate) const TOMBSTONE_MS: u64 = 3_000;
+/// A reader has at least this long to get from a value to its tombstone. The clocks of peers differ by half a second.
+pub(crate) const IN_TIME_US: u64 = (TOMBSTONE_MS - 1_000) * 1_000;
+
+/// All records in a range of offsets.
+struct Read {
+    sent_us: u64,
+    offsets: Range<u64>,
+    records: Records,
+    /// The furthest decision at the time of the response.
+    decision: CompactionDecision,
+}
+
 /// The history of one compacted partition.
 #[derive(Default)]
 pub(crate) struct TableHistory {
@@ -45,7 +59,9 @@ pub(crate) struct TableHistory {
     log: BTreeMap<u64, Record>,
     /// The furthest decision that any replica has applied.
     pub decision: CompactionDecision,
-    reads: Vec<(Range<u64>, Records, CompactionDecision)>,
+    /// The time at which the horizon reached each of its values, in microseconds.
+    horizons: BTreeMap<u64, u64>,
+    reads: Vec<Read>,
     /// The tables of readers, with the offset that they had reached.
     tables: Vec<(u64, Table)>,
 }
@@ -62,14 +78,14 @@ impl TableHistory {
         }
     }
 
-    pub fn observe_decision(&mut self, decision: CompactionDecision) {
+    pub fn observe_decision(&mut self, decision: CompactionDecision, now_us: u64) {
+        self.horizons.entry(decision.horizon).or_insert(now_us);
         self.decision.below = self.decision.below.max(decision.below);
         self.decision.horizon = self.decision.horizon.max(decision.horizon);
     }
 
-    /// These were all records in a range of offsets.
-    pub fn observe_read(&mut self, offsets: Range<u64>, records: Records) {
-        self.reads.push((offsets, records, self.decision));
+    pub fn observe_read(&mut self, sent_us: u64, offsets: Range<u64>, records: Records) {
+        self.reads.push(Read { sent_us, offsets, records, decision: self.decision });
     }
 
     /// A reader has this table after it has read up to the end.
@@ -111,6 +127,21 @@ impl TableHistory {
             || (offset < decision.horizon && self.log[&offset].has_null_value())
     }
 
+    /// Checks that the tombstone of a value that was read stayed for long enough afterwards.
+    fn check_tombstone_stays(&self, offset: u64, read_us: u64, successors: &BTreeMap<u64, u64>) {
+        let Some(successor) =
+            successors.get(&offset).filter(|successor| self.log[successor].has_null_value())
+        else {
+            return;
+        };
+        let gone_us = self.horizons.range(successor + 1..).map(|(_, time_us)| *time_us).min();
+        check!(
+            "tombstones outlast their values",
+            gone_us.is_none_or(|gone_us| gone_us >= read_us + IN_TIME_US),
+            "offset {offset} was read at {read_us}, and its tombstone {successor} went at {gone_us:?}"
+        );
+    }
+
     /// Compares all observations with the log. Call it when all publishes are acknowledged.
     pub fn check(&self) {
         check!(
@@ -119,7 +150,8 @@ impl TableHistory {
             "some offsets were never acknowledged"
         );
         let successors = self.successors();
-        for (offsets, records, decision) in &self.reads {
+        for Read { sent_us, offsets, records, decision } in &self.reads {
+            records.iter().for_each(|(offset, _)| self.check_tombstone_stays(*offset, *sent_us, &successors));
             let mut records = records.iter().peekable();
             for offset in offsets.clone() {
                 match records.next_if(|(read, _)| *read == offset) {

@@ -12,12 +12,12 @@ use hcube_core::topic::{Retention, slot_of};
 
 use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
 use crate::admin::Administrator;
-use crate::clients::keyed::{HoleConsumer, KeyWriter, KeyedClient, KeyedContext, TOMBSTONE_MS, TableReader};
+use crate::clients::keyed::{HoleConsumer, KeyWriter, KeyedClient, KeyedContext, TableReader};
 use crate::clients::{pull, send_until_ok};
 use crate::convergence::differences;
 use crate::faults;
 use crate::invariants::access::set_quotas;
-use crate::invariants::tables::{self, Records, TableHistory};
+use crate::invariants::tables::{self, Records, TOMBSTONE_MS, TableHistory};
 use crate::invariants::{check, violated};
 use crate::report::CompactionReport;
 use crate::simulation::Simulation;
@@ -54,7 +54,7 @@ struct CompactedRun {
     topic: TopicRef,
     /// With their partitions.
     clients: Vec<(u16, KeyedClient)>,
-    /// The client of each request, and its timeout.
+    /// The client of each request, and when it was sent.
     requests: BTreeMap<RequestId, (usize, u64)>,
     histories: Vec<TableHistory>,
     absence: Option<Absence>,
@@ -135,7 +135,8 @@ impl CompactedRun {
 
     /// Sends a request for each idle client.
     fn send_all(&mut self, targets: &[usize], writes: bool) {
-        self.requests.retain(|_, (_, timeout_at_us)| *timeout_at_us > self.sim.time_us);
+        self.requests
+            .retain(|_, (_, sent_us)| *sent_us + 1_000 * u64::from(TIMEOUT_MS + 100) > self.sim.time_us);
         for number in 0..self.clients.len() {
             if self.requests.values().all(|(busy, _)| *busy != number) {
                 self.send(number, targets, writes);
@@ -149,7 +150,7 @@ impl CompactedRun {
             return;
         };
         let id = self.sim.send_request(at, request, TIMEOUT_MS);
-        self.requests.insert(id, (number, self.sim.time_us + 1_000 * u64::from(TIMEOUT_MS) + 100_000));
+        self.requests.insert(id, (number, self.sim.time_us));
     }
 
     fn run_for(&mut self, us: u64) {
@@ -159,14 +160,14 @@ impl CompactedRun {
                 for decision in
                     self.states(partition).map(|state| state.compaction().decision).collect::<Vec<_>>()
                 {
-                    self.histories[usize::from(partition)].observe_decision(decision);
+                    self.histories[usize::from(partition)].observe_decision(decision, self.sim.time_us);
                 }
             }
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
                 match (self.requests.remove(&id), reply.result) {
-                    (Some((number, _)), Ok(answer)) => {
+                    (Some((number, sent_us)), Ok(answer)) => {
                         let (client, mut context) = self.client(number);
-                        client.handle_answer(&mut context, answer);
+                        client.handle_answer(&mut context, sent_us, answer);
                     }
                     (Some(_), Err(error)) => check!(
                         "responses are correct",
@@ -202,7 +203,9 @@ impl CompactedRun {
         let sim = &mut self.sim;
         match self.absence {
             Some(Absence { at, is_pause: true, until_us }) if sim.time_us < until_us => {
-                sim.machines[at].paused = true
+                // In the end it runs for a while without news from the others.
+                sim.machines[at].paused = sim.time_us + 2_000_000 < until_us;
+                sim.network.isolate(at, sim.machines.len());
             }
             Some(Absence { at, until_us, .. }) if sim.time_us < until_us => sim.switch_off(at),
             Some(_) => {

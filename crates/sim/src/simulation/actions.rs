@@ -66,7 +66,12 @@ impl Simulation {
             Action::Read { token, plan } => self.schedule_job(at, Job::Read(token, plan)),
             Action::Fetch(fetch) => self.schedule_job(at, Job::Fetch(fetch)),
             Action::Flush(flush) => self.schedule_job(at, Job::Flush(flush)),
-            Action::Compact(step) => self.schedule_job(at, Job::Compact(step)),
+            Action::Compact(step) => {
+                // Some steps are slow, so that replicas differ in their progress.
+                let longest_us = if once_in(&mut self.streams.disk, 10) { 2_000_000 } else { 2_000 };
+                let takes_us = self.streams.disk.below(longest_us);
+                self.schedule(at, takes_us, ScheduledEvent::Storage(Job::Compact(step)));
+            }
             Action::Receive { file, partition, batches, is_last } => {
                 self.schedule_job(at, Job::Receive(file, partition, batches, is_last));
             }

@@ -67,7 +67,10 @@ impl Draft<'_> {
         let offsets_max = self.partition.offsets_for(run.start, take.max_records.max(1).into());
         run.end = run.end.min(run.start.saturating_add(offsets_max));
         let end = self.partition.end_within(&run, take.max_bytes.into());
-        let end = end.min(run.start.saturating_add(records_within(rules, self.bytes_left)));
+        // The returned records of an unordered group have their space already. If they needed more, a full state would stay full.
+        let has_space = !rules.ordered && self.applied.is_returned(run.start);
+        let records_max = if has_space { u64::MAX } else { records_within(rules, self.bytes_left) };
+        let end = end.min(run.start.saturating_add(records_max));
         if end == run.start {
             return Err(Error::StateFull);
         }

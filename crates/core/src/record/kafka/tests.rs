@@ -272,6 +272,23 @@ mod compression {
     }
 
     #[test]
+    fn what_a_compaction_leaves_keeps_its_codec() {
+        // More than is compressed at once.
+        let records: Vec<Record> = (0..=255)
+            .map(|number| Record { value: vec![number; 3_000].into(), ..Record::default() })
+            .collect();
+        let deltas: Vec<u32> = (1..256).step_by(2).collect();
+        let expected: Vec<Record> = records.iter().skip(1).step_by(2).cloned().collect();
+        for codec in 0..5 {
+            let left = store(compressed(codec, &encoded(&records))).unwrap().retain(&deltas).unwrap();
+            assert_eq!(left.records().unwrap(), expected, "codec {codec}");
+            let mut sent = Vec::new();
+            left.write_kafka(&mut sent, 0, 0).unwrap();
+            assert_eq!(super::super::codec(&sent), u16::from(codec));
+        }
+    }
+
+    #[test]
     fn the_blocks_of_java_clients_are_decompressed() {
         let records = [Record { value: vec![7; 1000].into(), ..Record::default() }];
         let batch = encoded(&records);
