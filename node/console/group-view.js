@@ -104,9 +104,7 @@ function deadCard(group) {
         messageLink(group.topic, message.partition, message.offset),
         h("small", {}, ` ${time(message.dead_since_ms)}  `, h("bdi", {}, oneLine(message)))),
       isAllowed && h("button", { type: "button", onclick: () => decideDead(group, "retry", message, changed) }, "Again")))),
-    list.total > list.messages.length && h("p", { class: "hint" },
-      list.messages.length > 0 && `The oldest ${count(list.messages.length)} are shown. `,
-      hasHoles(group.topic) && "Those that a compaction has removed are counted, but cannot be shown."));
+    list.total > list.messages.length && h("p", { class: "hint" }, `The oldest ${count(list.messages.length)} are shown.`));
 }
 
 /** @param {Details} read */

@@ -8,6 +8,8 @@ mod access;
 mod availability;
 #[path = "http/bodies.rs"]
 mod bodies;
+#[path = "http/compaction.rs"]
+mod compaction;
 #[path = "http/console.rs"]
 mod console;
 #[path = "http/contract.rs"]

@@ -130,7 +130,7 @@ async fn reconcile_topic(
     };
     // Without a response, the status keeps them: the topic matches its spec anyway.
     let kafka_groups = context.peers.kafka_groups(peer, &reference.topic).await.ok();
-    status::update(next, &live.topic, groups.as_deref(), kafka_groups.as_deref(), crate::context::now());
+    status::update(next, &live, groups.as_deref(), kafka_groups.as_deref(), crate::context::now());
     Ok(outcome)
 }
 

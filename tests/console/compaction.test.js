@@ -217,7 +217,7 @@ inPage("the message that holds up a group is found behind a hole", async (page) 
   await page.locator(".blocked li", { hasText: "item-0" }).getByRole("link", { name: "0:100" }).waitFor();
 });
 
-inPage("a group explains failed and dead messages that a compaction has removed", async (page) => {
+inPage("a group explains a failed message that a compaction has removed, and forgets a dead one", async (page) => {
   const group = "/v1/topics/jobs/groups/mailer";
   const pull = async () => (await hypercube.send("POST", `${group}/pull`, { max: 1, wait: 10_000 })).lease;
   const jobs = [{ key: "a", value: "job" }, { key: "b", value: "job" }];
@@ -230,7 +230,5 @@ inPage("a group explains failed and dead messages that a compaction has removed"
   await compacted("jobs", 2);
   await open(page, "#/groups/jobs/mailer");
   await page.locator(".blocked li", { hasText: "no longer stored" }).getByRole("link", { name: "0:1" }).waitFor();
-  await press(page, "Remove all");
-  await press(page, "Remove");
   await page.getByRole("group", { name: "Dead" }).getByText("0 messages").waitFor();
 });

@@ -16,7 +16,7 @@ pub mod topic;
 pub use grant::{HypercubeGrant, HypercubeGrantSpec, HypercubeGrantStatus};
 pub use hypercube::{Hypercube, HypercubeSpec, HypercubeStatus};
 pub use quantity::{Amount, ByteAmount};
-pub use topic::{HypercubeTopic, HypercubeTopicSpec, HypercubeTopicStatus};
+pub use topic::{HypercubeTopic, HypercubeTopicSpec, HypercubeTopicStatus, TopicCompactionSpec};
 
 /// API group of the resources, and prefix of their labels and annotations.
 pub const GROUP: &str = "hcube.dev";

@@ -111,7 +111,7 @@ async fn serve(
     }
     let mut response = encode::response(&context.broker, topic, &start, query, format, times, chunks).await?;
     if has_holes || context.broker.may_have_holes(topic) {
-        response::set(&mut response, HeaderName::from_static(headers::HOLES), "possible");
+        response::declare_holes(&mut response);
     }
     Ok(response)
 }

@@ -73,6 +73,11 @@ pub(super) fn set_path(response: &mut Response, path: &[Vertex], dimension: u8) 
     }
 }
 
+/// Tells the client that some offsets may have no message.
+pub(super) fn declare_holes(response: &mut Response) {
+    set(response, HeaderName::from_static(hcube_api::headers::HOLES), "possible");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -85,7 +85,7 @@ pub(super) async fn subscribe(
     response::set_path(&mut response, &path, dimension);
     response::set(&mut response, HeaderName::from_static(headers::NEXT), &cursor);
     if declares_holes {
-        response::set(&mut response, HeaderName::from_static(headers::HOLES), "possible");
+        response::declare_holes(&mut response);
     }
     let media_type = HeaderValue::from_static(format.media_type());
     response.headers_mut().insert(CONTENT_TYPE, media_type);

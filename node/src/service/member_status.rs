@@ -168,8 +168,8 @@ pub(super) mod tests {
         let meta = Arc::new(meta.clone());
         let held = meta.shards().filter(|(_, placement)| placement.replica_on(NodeId(1)).is_some());
         let status = Status {
-compactions: hcube_broker::CompactionCounts::default(),
-compaction_behind_ms: 0,
+            compactions: hcube_broker::CompactionCounts::default(),
+            compaction_behind_ms: 0,
             node: NodeId(1),
             vertex: Vertex(0),
             meta: Arc::clone(&meta),

@@ -1,6 +1,6 @@
 //! Applies the deletion policy of a HypercubeTopic after its deletion was observed and confirmed.
 
-use hcube_api::topics::{TopicDescription, TopicDetails};
+use hcube_api::topics::TopicDescription;
 use hcube_crd::topic::TopicDeletionPolicy;
 use hcube_crd::{Hypercube, HypercubeTopic};
 use kube::Api;
@@ -48,13 +48,14 @@ pub async fn on_deleted(context: &Context, topic: &HypercubeTopic) -> Result<(),
     }
     let peers = ready_peers(context, &names).await?;
     let Some(peer) = peers.first() else { return Ok(()) };
-    let Some(TopicDetails { topic: live, .. }) = context.peers.topic(peer, &name).await? else {
+    let Some(details) = context.peers.topic(peer, &name).await? else {
         return Ok(());
     };
-    let messages = match live.messages() {
+    let messages = match details.messages() {
         Some(number) => counted(number, "message", "messages"),
         None => "an unknown number of messages".into(),
     };
+    let live = details.topic;
     if must_delete(policy, &id, &live) && plan::may_manage(reference::owner(topic), &live) {
         context.peers.change_topic(peer, &TopicChange::Delete(name)).await?;
         report(

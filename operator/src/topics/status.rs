@@ -2,7 +2,7 @@
 
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
-use hcube_api::topics::{Partition, TopicDescription};
+use hcube_api::topics::{Partition, TopicDetails};
 use hcube_crd::HypercubeTopicStatus;
 use hcube_crd::topic::{PartitionPlacement, TopicGroupStatus, TopicKafkaGroupStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -17,11 +17,12 @@ const UPDATE_SECONDS: i64 = 60;
 /// Updates the status. Without `groups` or `kafka_groups`, they keep their status.
 pub(super) fn update(
     status: &mut HypercubeTopicStatus,
-    live: &TopicDescription,
+    details: &TopicDetails,
     groups: Option<&[GroupDescription]>,
     kafka_groups: Option<&[KafkaGroupDescription]>,
     now: Time,
 ) {
+    let live = &details.topic;
     let id = live.id.to_string();
     let groups: Vec<_> = match groups {
         Some(groups) => groups.iter().map(|group| group_status(group, &status.groups)).collect(),
@@ -36,7 +37,7 @@ pub(super) fn update(
     }
     let next = HypercubeTopicStatus {
         topic_id: Some(id),
-        messages: live.messages(),
+        messages: details.messages(),
         placement: live.partitions.iter().take(PLACEMENT_MAX).map(placement).collect(),
         lag: groups.iter().map(|group| group.lag).max(),
         groups,

@@ -198,9 +198,13 @@ fn decode(response: &ApiResponse) -> Result<LeasedBatch, Error> {
         }
     }
     // Retention may have deleted the first messages of the lease meanwhile.
-    let first = lease.end - (messages.len() as u64).min(lease.end);
-    let expected = (first..lease.end).map(|offset| (lease.partition, offset));
-    if first < lease.first || !messages.iter().map(|message| (message.partition, message.offset)).eq(expected)
+    let first = messages.first().map_or(lease.end, |message| message.offset);
+    let is_complete =
+        response.headers.contains_key(headers::HOLES) || messages.len() as u64 == lease.end - first;
+    if !is_complete
+        || !messages.is_sorted_by(|one, next| one.offset < next.offset)
+        || messages.iter().any(|message| message.partition != lease.partition)
+        || messages.last().is_some_and(|last| last.offset + 1 != lease.end)
     {
         return Err(response.invalid(format!("the messages do not match the lease {lease}")));
     }

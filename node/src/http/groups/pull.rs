@@ -95,11 +95,15 @@ async fn respond(
                 0 | 1 => 0,
                 _ => batches.iter().map(|frame| frame.batch.bytes().len()).sum(),
             };
+            let has_holes = leased.has_holes;
             let encode = move || match format {
                 PullFormat::Batches => encode_batches(&batches, lease, attempt, &lost),
                 _ => encode_json(&batches, lease, attempt, lost, is_new),
             };
-            let response = run_blocking(bytes, encode).await?;
+            let mut response = run_blocking(bytes, encode).await?;
+            if has_holes {
+                response::declare_holes(&mut response);
+            }
             leased.delivered();
             response
         }

@@ -1,6 +1,7 @@
 //! Dead messages of a consumer group.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use hcube_api::groups::{DeadMessage, DeadMessages, SelectDead};
@@ -17,7 +18,8 @@ use crate::service::reader::{ReadLimits, TopicReader};
 const PARTITION_MESSAGES_MAX: usize = 100;
 
 impl GroupClient {
-    /// The first dead messages of each partition, and the path of a request.
+    /// The first dead messages of each partition, and the path of a request. Those that a compaction has removed are no longer dead
+    /// afterwards.
     ///
     /// # Errors
     /// Those of the leaders and of a read.
@@ -25,8 +27,15 @@ impl GroupClient {
         let Positions { partitions, path } = self.positions(Some(0)).await?;
         let mut dead = DeadMessages { messages: Vec::new(), total: 0 };
         for (partition, position, runs) in partitions {
-            dead.total += position.dead;
-            dead.messages.extend(self.read_dead(partition, runs).await?);
+            let (messages, holes) = self.read_dead(partition, runs).await?;
+            dead.total += position.dead.saturating_sub(holes.iter().map(|hole| hole.end - hole.start).sum());
+            dead.messages.extend(messages);
+            if !holes.is_empty() {
+                let skips =
+                    holes.into_iter().map(|hole| GroupChange::Skip { first: hole.start, end: hole.end });
+                // Otherwise the next list finds them again.
+                let _optional = self.consume(partition, skips.collect(), None).await;
+            }
         }
         Ok((dead, path))
     }
@@ -55,10 +64,15 @@ impl GroupClient {
         self.change(changes).await
     }
 
-    async fn read_dead(&self, partition: u16, runs: Vec<DeadRun>) -> Result<Vec<DeadMessage>, Problem> {
+    /// The first messages of these runs, and their offsets without a message.
+    async fn read_dead(
+        &self,
+        partition: u16,
+        runs: Vec<DeadRun>,
+    ) -> Result<(Vec<DeadMessage>, Vec<Range<u64>>), Problem> {
         let (broker, topic) = (self.broker.clone(), Arc::clone(&self.topic));
         let reader = TopicReader { broker, topic, replica: None, leader: false, skips_deleted: false };
-        let mut messages = Vec::new();
+        let (mut messages, mut holes) = (Vec::new(), Vec::new());
         for DeadRun { first, end, dead } in runs {
             let left = PARTITION_MESSAGES_MAX - messages.len();
             let records =
@@ -72,7 +86,11 @@ impl GroupClient {
                 Err(problem) if problem.code == Code::OffsetOutOfRange => continue,
                 chunk => chunk?,
             };
-            let read = chunk.messages()?.into_iter().take_while(|message| message.offset < end).take(left);
+            let read = chunk.messages()?;
+            let starts = std::iter::once(chunk.from).chain(read.iter().map(|message| message.offset + 1));
+            let gaps = starts.zip(&read).map(|(start, message)| start..message.offset.min(end));
+            holes.extend(gaps.filter(|gap| !gap.is_empty()));
+            let read = read.into_iter().take_while(|message| message.offset < end).take(left);
             messages.extend(read.map(|message| DeadMessage {
                 failures: dead.failures,
                 reason: match dead.reason.as_str() {
@@ -83,6 +101,6 @@ impl GroupClient {
                 message,
             }));
         }
-        Ok(messages)
+        Ok((messages, holes))
     }
 }

@@ -62,6 +62,8 @@ pub(crate) struct LeasedMessages<'a> {
     run: LeasedRun,
     /// The batches with the messages, once they are read.
     pub batches: Vec<BatchFrame>,
+    /// Whether some offsets between them may have no message.
+    pub has_holes: bool,
     is_delivered: bool,
 }
 
@@ -109,6 +111,7 @@ impl LeasedMessages<'_> {
         let offsets = fitted.offsets;
         (self.run.first, self.run.end) = (offsets.start, offsets.end);
         self.batches.retain(|frame| frame.base_offset < offsets.end && frame.end() > offsets.start);
+        self.has_holes = !is_dense;
         self.is_delivered = offsets.is_empty();
         Ok(!offsets.is_empty())
     }
@@ -200,6 +203,7 @@ impl GroupClient {
                 partition,
                 run,
                 batches: Vec::new(),
+                has_holes: false,
                 is_delivered: false,
             });
             let taken = take.map(|_| (leased, consumed.available));
