@@ -37,7 +37,7 @@ pub use args::VerifyArgs;
 use check::Violations;
 use history::{History, PartitionKey};
 use kafka::KafkaProducer;
-use keys::{CompactionReport, KeyLoad};
+use keys::{KeyLoad, KeysReport};
 use load::{Load, LoadProducer};
 use nemesis::{FaultRecord, Nemesis};
 use proxy::Proxies;
@@ -368,7 +368,7 @@ impl Workload {
         };
         let compaction = match self.keys {
             Ok(keys) => keys.finish(&client, &mut violations, &mut problems).await,
-            Err(reason) => CompactionReport { skipped: Some(reason), ..CompactionReport::default() },
+            Err(reason) => KeysReport { skipped: Some(reason), ..KeysReport::default() },
         };
         Ok(Report::new(self.seed, faults, &published, &history, compaction, violations, problems))
     }

@@ -44,7 +44,7 @@ const REREAD_DELAY: Duration = Duration::from_secs(1);
 
 /// What the workload has done, or why it did not run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub struct CompactionReport {
+pub struct KeysReport {
     /// Why the workload did not run.
     pub skipped: Option<String>,
     pub keys: u64,
@@ -135,17 +135,17 @@ impl KeyLoad {
         client: &Client,
         violations: &mut Violations,
         problems: &mut Vec<String>,
-    ) -> CompactionReport {
+    ) -> KeysReport {
         self.stop();
         while self.writers.join_next().await.is_some() {}
         self.readers.shutdown().await;
         let State { history, write_error, read_error, .. } = std::mem::take(&mut *self.shared.state());
-        let mut report = CompactionReport {
+        let mut report = KeysReport {
             keys: history.keys.len() as u64,
             acknowledged: history.keys.iter().map(|key| key.acknowledged as u64).sum(),
             unknown: history.keys.iter().map(|key| (key.values.len() - key.acknowledged) as u64).sum(),
             reads: history.reads.len() as u64,
-            ..CompactionReport::default()
+            ..KeysReport::default()
         };
         if report.acknowledged == 0 {
             problems.push(format!("no write of a key succeeded: {}", write_error.unwrap_or_default()));

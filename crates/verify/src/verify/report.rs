@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::check::Violations;
 use super::history::History;
-use super::keys::CompactionReport;
+use super::keys::KeysReport;
 use super::load_state::LoadResult;
 use super::nemesis::{FaultRecord, seconds};
 use super::outage;
@@ -38,7 +38,7 @@ pub struct Report {
     delivered: u64,
     samples: u64,
     replicas: u64,
-    compaction: CompactionReport,
+    compaction: KeysReport,
     violations: Violations,
     /// Errors other than violated guarantees.
     problems: Vec<String>,
@@ -52,7 +52,7 @@ impl Report {
         faults: &[FaultRecord],
         published: &LoadResult,
         history: &History,
-        compaction: CompactionReport,
+        compaction: KeysReport,
         violations: Violations,
         problems: Vec<String>,
     ) -> Self {
@@ -148,15 +148,8 @@ impl Report {
     }
 
     fn compaction_summary(&self) -> String {
-        let CompactionReport {
-            keys,
-            acknowledged,
-            unknown,
-            reads,
-            replicas,
-            removed_messages,
-            removed_keys,
-            ..
+        let KeysReport {
+            keys, acknowledged, unknown, reads, replicas, removed_messages, removed_keys, ..
         } = self.compaction;
         if let Some(reason) = &self.compaction.skipped {
             return format!("compaction: not checked: {reason}");
@@ -199,15 +192,7 @@ mod tests {
         let published =
             LoadResult { sent: 1, acked, acks, unacknowledged, ended_ms: 1000, ..LoadResult::default() };
         let kill = FaultRecord { description: "kill 01".into(), from_ms: 100, until_ms: 950 };
-        Report::new(
-            7,
-            &[kill],
-            &published,
-            &History::default(),
-            CompactionReport::default(),
-            violations,
-            problems,
-        )
+        Report::new(7, &[kill], &published, &History::default(), KeysReport::default(), violations, problems)
     }
 
     #[test]
