@@ -6,11 +6,25 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Message,
+    TopicPartition,
+)
+from confluent_kafka.admin import (  # type: ignore[attr-defined]
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ResourceType,
+)
 from confluent_kafka.cimpl import NewTopic
 
 TOOLS = Path(os.environ["KAFKA_TOOLS"])
@@ -32,12 +46,12 @@ def run(command: list[str], text: str = "") -> str:
 
 
 @contextmanager
-def running(name: str, command: list[str]) -> Iterator[Path]:
-    """Runs a program in the background, and yields the file with its output."""
+def running(name: str, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a program in the background, with its output in the file `name`.log."""
     log = TOOLS / f"{name}.log"
     with log.open("w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
         try:
-            yield log
+            yield process
         finally:
             process.terminate()
             try:
@@ -64,6 +78,8 @@ class Cluster:
     name: str
     ports: list[int]
     directory: Path
+    # Only for Kafka. The peers of hcube are in `hcube local status`.
+    pids: list[int] = field(default_factory=list)
 
     @property
     def servers(self) -> str:
@@ -75,6 +91,31 @@ class Cluster:
     def create(self, topic: str, partitions: int, settings: dict[str, str] | None = None) -> None:
         admin = self.admin()
         admin.create_topics([NewTopic(topic, partitions, len(self.ports), config=settings or {})])[topic].result()
+
+    def alter(self, topic: str, settings: Mapping[str, str]) -> None:
+        entries = [ConfigEntry(*pair, incremental_operation=AlterConfigOpType.SET) for pair in settings.items()]
+        resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=entries)
+        admin = self.admin()
+        admin.incremental_alter_configs([resource])[resource].result()
+
+    def messages(self, topic: str) -> Iterator[Message]:
+        """Reads all partitions from the start to the end."""
+        partitions = self.admin().list_topics(topic, 60).topics[topic].partitions
+        settings = {"group.id": "unused", "enable.partition.eof": True, "fetch.queue.backoff.ms": 10, "log_level": 0}
+        with closing(Consumer({"bootstrap.servers": self.servers, "enable.auto.commit": False, **settings})) as reader:
+            reader.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in partitions])
+            unfinished: set[int | None] = set(partitions)
+            while unfinished:
+                message = reader.poll(120)
+                if message is None:
+                    raise TimeoutError(f"partitions {unfinished} of {topic} do not end")
+                error = message.error()
+                if error is None:
+                    yield message
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    unfinished.discard(message.partition())
+                else:
+                    raise KafkaException(error)
 
     def properties(self, name: str, settings: Mapping[str, object]) -> str:
         """Writes a file with settings, and returns its path."""
@@ -96,7 +137,7 @@ def hcube(peers: int) -> Iterator[Cluster]:
 
 
 @contextmanager
-def kafka(brokers: int) -> Iterator[Cluster]:
+def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as processes:
         cluster = Cluster("Kafka", [free_port() for _ in range(brokers)], Path(directory))
         controllers = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
@@ -113,6 +154,7 @@ def kafka(brokers: int) -> Iterator[Cluster]:
             }
             file = cluster.properties(f"broker-{number}", settings)
             run(java("kafka.tools.StorageTool", "format", "-t", "aGN1YmUtYmVuY2gtMDAwMQ", "-c", file))
-            processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file)))
+            broker = processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file, options=options)))
+            cluster.pids.append(broker.pid)
         eventually("Kafka starts", lambda: len(cluster.admin().list_topics(timeout=200).brokers) == brokers)
         yield cluster

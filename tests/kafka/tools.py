@@ -1,11 +1,10 @@
 """Kafka's own tools do their jobs on three peers."""
 
-import json
 import unittest
-import urllib.request
 
-from clusters import Cluster, eventually, free_port, hcube, java, kafka, run, running
+from clusters import Cluster, eventually, hcube, java, kafka, run, running
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from connect import Connect
 
 
 def tool(cluster: Cluster, name: str, arguments: str, text: str = "") -> str:
@@ -31,15 +30,6 @@ def committed(member: Consumer) -> int | None:
         return None
 
 
-def put(url: str, body: dict[str, str]) -> bool:
-    request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"}, method="PUT")
-    try:
-        urllib.request.urlopen(request, timeout=30).close()
-    except OSError:
-        return False
-    return True
-
-
 class Tools(unittest.TestCase):
     def setUp(self) -> None:
         self.cube = self.enterContext(hcube(3))
@@ -47,7 +37,7 @@ class Tools(unittest.TestCase):
     def test_command_line(self) -> None:
         cube = self.cube
         tool(cube, "TopicCommand", "--create --topic t --partitions 1 --config cleanup.policy=compact")
-        tool(cube, "ConsoleProducer", "--topic t", "one\ntwo\n")
+        tool(cube, "ConsoleProducer", "--topic t --reader-property parse.key=true", "1\tone\n2\ttwo\n")
         tool(cube, "TopicCommand", "--alter --topic t --partitions 2")
         configs = java("kafka.admin.ConfigCommand", "--bootstrap-server", cube.servers, "--topic", "t")
         run([*configs, "--alter", "--add-config", "retention.ms=3600000"])
@@ -73,30 +63,13 @@ class Tools(unittest.TestCase):
         self.assertTrue(refusal.exception.args[0].fatal(), refusal.exception)
 
     def test_connect_continues_after_a_restart(self) -> None:
-        source = self.cube.directory / "source.txt"
-        sink = self.cube.directory / "sink.txt"
-        sink.touch()
-        url = f"http://127.0.0.1:{free_port()}"
-        settings = {
-            "bootstrap.servers": self.cube.servers,
-            "group.id": "connect",
-            "listeners": url,
-            "plugin.discovery": "service_load",
-            **{f"{part}.converter": "org.apache.kafka.connect.storage.StringConverter" for part in ["key", "value"]},
-            **{f"{kind}.storage.topic": f"connect-{kind}" for kind in ["config", "offset", "status"]},
-        }
-        worker = java("org.apache.kafka.connect.cli.ConnectDistributed", self.cube.properties("connect", settings))
-        source.write_text("one\ntwo\n")
-        with running("connect", worker):
-            reads = {"connector.class": "FileStreamSource", "file": str(source), "topic": "lines"}
-            writes = {"connector.class": "FileStreamSink", "file": str(sink), "topics": "lines"}
-            eventually("a source", lambda: put(f"{url}/connectors/source/config", reads))
-            eventually("a sink", lambda: put(f"{url}/connectors/sink/config", writes))
-            eventually("the first lines", lambda: "two" in sink.read_text())
-        source.write_text("one\ntwo\nthree\n")
-        with running("connect-again", worker):
-            eventually("the last line", lambda: "three" in sink.read_text())
-        self.assertEqual(sink.read_text(), source.read_text())
+        connect = Connect(self.cube)
+        with running("connect", connect.worker):
+            connect.configure()
+            connect.copy("one\ntwo\n")
+        with running("connect-again", connect.worker):
+            connect.copy("three\n")
+        self.assertEqual(connect.sink.read_text(), connect.source.read_text())
 
     def test_streams_passes_its_smoke_test(self) -> None:
         results = ["echo", "max", "min", "min-suppressed", "min-raw", "dif", "sum", "sws-raw", "sws-suppressed"]
