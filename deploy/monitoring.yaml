@@ -175,6 +175,15 @@ spec:
           summary: 'deleted records use {{ $value | humanize1024 }}B on the volume of {{ $labels.namespace }}/{{ $labels.pod }}'
           description: 'A merge frees this space. If it fails, the log of the pod has "flush failed" with the cause, such as a full disk or a damaged file.'
           runbook_url: docs/runbooks.md#hypercubedeletedrecords
+      - alert: HypercubeCompactionBehind
+        expr: max by (namespace, hypercube, pod) (hcube_compaction_behind_seconds) > 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'a compaction has been due on {{ $labels.namespace }}/{{ $labels.pod }} for {{ $value | humanizeDuration }}'
+          description: 'Compacted topics grow meanwhile. If the log of the pod has "compaction failed", it names the cause. Otherwise the peer needs more memory or a faster volume.'
+          runbook_url: docs/runbooks.md#hypercubecompactionbehind
       - alert: HypercubeClockOff
         expr: max by (namespace, hypercube, pod) (abs(hcube_clock_offset_seconds)) > 10
         for: 5m

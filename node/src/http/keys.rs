@@ -14,7 +14,7 @@ use http::{HeaderName, StatusCode};
 use super::body::Response;
 use super::context::RequestContext;
 use super::times::Times;
-use super::watch::Watch;
+use super::watch::WatchState;
 use super::{response, subscribe};
 use crate::service::append::{append_batch, publish_target};
 use crate::service::caller::SUBSCRIBE;
@@ -68,7 +68,7 @@ pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Probl
                 Ok(context.with_own_path(response::json(StatusCode::OK, &page)))
             }
             PullFormat::Events => {
-                let watch = Watch::begin(&reader, query.clone()).await?;
+                let watch = WatchState::begin(&reader, query.clone()).await?;
                 let start = query.from.clone().map_or(Start::Earliest, Start::Cursor);
                 subscribe::subscribe(
                     context,

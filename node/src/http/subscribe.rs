@@ -23,7 +23,7 @@ use super::body::{Body, Response};
 use super::context::RequestContext;
 use super::response;
 use super::times::Times;
-use super::watch::Watch;
+use super::watch::WatchState;
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
@@ -52,7 +52,7 @@ pub(super) async fn subscribe(
     partitions: Range<u16>,
     start: &Start,
     (format, times): (PullFormat, Times),
-    watch: Option<Watch>,
+    watch: Option<WatchState>,
 ) -> Result<Response, Problem> {
     let permit = context.connection.limits.subscription(partitions.len(), context.broker.caller.tenant())?;
     let gauge = context.service.node.metrics().http.subscription();
@@ -110,7 +110,7 @@ struct Subscription {
     format: PullFormat,
     times: Times,
     holes: Holes,
-    watch: Option<Watch>,
+    watch: Option<WatchState>,
     /// The position after the last message that was sent.
     cursor: Cursor,
     sender: mpsc::Sender<Bytes>,

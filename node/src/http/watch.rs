@@ -12,7 +12,7 @@ use crate::service::reader::partitions::CONCURRENCY;
 use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
 
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct WatchState {
     pub query: KeysQuery,
     /// The end of each partition at the start. `None` once the watch has reached all of them.
     ends: Option<BTreeMap<u16, u64>>,
@@ -20,7 +20,7 @@ pub(super) struct Watch {
     safe: BTreeMap<u16, u64>,
 }
 
-impl Watch {
+impl WatchState {
     /// # Errors
     /// Those of the leaders.
     pub async fn begin(reader: &TopicReader, query: KeysQuery) -> Result<Self, Problem> {

@@ -16,6 +16,8 @@ pub(super) enum KafkaError {
     Service(Problem),
     /// One that only Kafka's protocol has, with its message.
     Protocol(ErrorCode, String),
+    /// The same for a batch, with the indexes of the records that cause it. Producers may send the others again.
+    Records(ErrorCode, String, Vec<u32>),
 }
 
 impl From<Problem> for KafkaError {
@@ -33,14 +35,14 @@ impl KafkaError {
     pub fn code(&self, translate: impl FnOnce(&Problem) -> i16) -> i16 {
         match self {
             Self::Service(problem) => translate(problem),
-            Self::Protocol(code, _) => (*code).into(),
+            Self::Protocol(code, _) | Self::Records(code, ..) => (*code).into(),
         }
     }
 
     pub fn message(&self) -> Option<KafkaString> {
         match self {
             Self::Service(problem) => message(problem),
-            Self::Protocol(_, message) => Some(message.clone().into()),
+            Self::Protocol(_, message) | Self::Records(_, message, _) => Some(message.clone().into()),
         }
     }
 }

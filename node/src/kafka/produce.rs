@@ -15,8 +15,8 @@ use hcube_core::record::BatchProducer;
 use hcube_core::record::kafka::KafkaBatch;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
-    ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData, PartitionProduceResponse,
-    ProduceRequestData, ProduceResponseData, TopicProduceResponse,
+    BatchIndexAndErrorMessage, ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData,
+    PartitionProduceResponse, ProduceRequestData, ProduceResponseData, TopicProduceResponse,
 };
 
 use super::error::{self, KafkaError};
@@ -187,7 +187,13 @@ impl Upload {
 }
 
 fn refuse(index: i32, refusal: &KafkaError) -> PartitionProduceResponse {
+    let records = if let KafkaError::Records(_, _, records) = refusal { &records[..] } else { &[] };
+    // Clients take the message of the batch for a record without one.
+    let records = records
+        .iter()
+        .map(|record| BatchIndexAndErrorMessage::default().with_batch_index(record.cast_signed()));
     PartitionProduceResponse::default()
+        .with_record_errors(records.collect())
         .with_index(index)
         .with_error_code(refusal.code(error::publish_code))
         .with_error_message(refusal.message())

@@ -7,7 +7,7 @@ use hcube_api::{Code, Problem};
 use hcube_core::feature;
 use hcube_core::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, MESSAGE_BYTES_DEFAULT};
 use hcube_core::meta::TypedSettings;
-use hcube_core::record::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, TimeSource};
+use hcube_core::record::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, NO_TIMESTAMP, TimeSource};
 use hcube_core::record::{Batch, BatchError, BatchProducer};
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::ErrorCode;
@@ -21,6 +21,8 @@ use crate::service::topic_settings::{BATCH_BYTES_DEFAULT, is_exempt_from_compact
 
 /// Batches that are compressed may become this many times larger. It only matters for the choice of the thread.
 const COMPRESSION_RATIO: usize = 16;
+/// An error names this many records of a batch.
+const REFUSED_RECORDS_MAX: usize = 10_000;
 
 /// Reads the header of a batch.
 ///
@@ -65,13 +67,18 @@ pub(super) async fn validate(
     if is_oversized && settings.message_bytes_max.is_none() {
         return too_large();
     }
-    check_timestamps(topic, settings, &records)?;
+    check_timestamps(topic, settings, &batch, &records).await?;
     if settings.compacts && !records.have_keys && !is_exempt_from_compact_rules(&broker.handle.meta(), topic)
     {
-        return Err(KafkaError::exactly(
-            ErrorCode::InvalidRecord,
-            format!("topic {topic} is compacted, so each message needs a key"),
-        ));
+        let find = move |found: &mut dyn FnMut(u32)| {
+            batch.each_key(|index, record| {
+                if record.key.is_none() {
+                    found(index)
+                }
+            })
+        };
+        let detail = format!("topic {topic} is compacted, so each message needs a key");
+        return Err(refuse_records(ErrorCode::InvalidRecord, detail, find).await);
     }
     let level = broker.handle.meta().feature_level;
     if level < feature::LARGE_BATCHES && !records.have_simple_headers {
@@ -105,9 +112,24 @@ async fn decode(producer: BatchProducer, sent: KafkaBatch) -> Result<(Batch, Che
     })
 }
 
-fn check_timestamps(
+/// An error that names the records whose indexes `find` reports.
+async fn refuse_records(
+    code: ErrorCode,
+    detail: String,
+    find: impl FnOnce(&mut dyn FnMut(u32)) -> Result<(), BatchError> + Send + 'static,
+) -> KafkaError {
+    let found = run_expanding(move || {
+        let mut indexes = Vec::new();
+        find(&mut |index| indexes.extend((indexes.len() < REFUSED_RECORDS_MAX).then_some(index)))?;
+        Ok(indexes)
+    });
+    KafkaError::Records(code, detail, found.await.unwrap_or_default())
+}
+
+async fn check_timestamps(
     topic: &Name,
     settings: &TypedSettings,
+    batch: &Batch,
     records: &CheckedRecords,
 ) -> Result<(), KafkaError> {
     let Some(sent) = records.timestamps_ms() else { return Ok(()) };
@@ -126,8 +148,18 @@ fn check_timestamps(
     } else {
         return Ok(());
     };
-    Err(KafkaError::exactly(
+    let batch = batch.clone();
+    let find = move |found: &mut dyn FnMut(u32)| {
+        batch.each_timestamp(|index, timestamp_ms| {
+            if timestamp_ms != NO_TIMESTAMP && !allowed.contains(&timestamp_ms) {
+                found(index)
+            }
+        })
+    };
+    Err(refuse_records(
         ErrorCode::InvalidTimestamp,
         format!("{detail}; timestamps are milliseconds since 1970"),
-    ))
+        find,
+    )
+    .await)
 }

@@ -257,6 +257,13 @@ async fn the_settings_of_a_topic_refuse_batches() {
     ] {
         assert_eq!(produce(&mut client, batch).await, expected);
     }
+    for (time_ms, expected) in [(now_ms(), &[0, 2][..]), (1000 * now_ms(), &[0, 1, 2])] {
+        send_produce(&mut client, Sent::new(time_ms, &[record(1), keyed[0].clone(), record(1)]).compressed())
+            .await;
+        let response = ProduceResponseData::read(&mut client.receive(ApiKey::Produce, 9).await, 9).unwrap();
+        let refused = response.responses[0].partition_responses[0].record_errors.iter();
+        assert_eq!(refused.map(|error| error.batch_index).collect::<Vec<_>>(), expected);
+    }
     assert_eq!(delete_before(&mut client, 1).await, ErrorCode::PolicyViolation);
     assert_eq!(alter(&mut client, &[("cleanup.policy", "compact,delete")]).await, 0);
     assert_eq!(delete_before(&mut client, 1).await, ErrorCode::None);

@@ -90,15 +90,25 @@ fn a_feature_level_can_be_held_and_released_but_not_be_unknown() {
 #[test]
 #[ignore = "builds the first release"]
 fn the_first_release_is_upgraded_under_load() {
-    let namespace = Namespace::exclusive("hct-upgrade");
+    upgrade_under_load(1);
+}
+
+#[test]
+#[ignore = "builds the second release"]
+fn the_second_release_is_upgraded_under_load() {
+    upgrade_under_load(2);
+}
+
+fn upgrade_under_load(from: u64) {
+    let namespace = Namespace::exclusive(&format!("hct-upgrade-{from}"));
     let mut released = spec(3);
-    released["image"] = load_test_image("released").into();
+    released["image"] = load_test_image(&format!("level-{from}")).into();
     let demo = Hypercube::apply(&namespace, "demo", &released, 3);
-    assert_eq!(level(&demo.get()), Some(1));
+    assert_eq!(level(&demo.get()), Some(from));
     demo.create_topic("prices", 1);
     let _ = demo.hcube(&["publish", "prices", "1", "2", "3", "--key", "tea"]).ok();
     demo.under_load(3, |progress| {
-        roll("from the first release", &demo, &json!({ "image": null }), progress, |_| {});
+        roll(&format!("from level {from}"), &demo, &json!({ "image": null }), progress, |_| {});
         let _ = demo.wait_until("has the newest level", |object| level(object) == Some(NEWEST_LEVEL));
         // Messages that the release has stored can be compacted.
         let pulled = || demo.hcube(&["pull", "prices"]).ok();

@@ -57,6 +57,35 @@ spec:
             spec:
               description: The desired state of a topic.
               properties:
+                compaction:
+                  description: Keeps only the latest message of each key; `{}` has Kafka's defaults. The retention applies as well. Without this field, the topic stays as it is.
+                  nullable: true
+                  properties:
+                    dirtyPercent:
+                      description: "The share of the bytes that must be new for a compaction: `min.cleanable.dirty.ratio`. The default is 50."
+                      maximum: 100.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    maxLagSeconds:
+                      description: "Older messages are compacted, however few they are: `max.compaction.lag.ms`. By default, there is no such limit."
+                      maximum: 3000000000.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    minLagSeconds:
+                      description: "Younger messages are not compacted: `min.compaction.lag.ms`. The default is 0."
+                      maximum: 3000000000.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    tombstoneSeconds:
+                      description: "How long a deletion stays visible: `delete.retention.ms`. The default is a day."
+                      maximum: 3000000000.0
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                  type: object
                 deletionPolicy:
                   default: Retain
                   description: What happens to the topic when this resource is deleted. Retain keeps it, Delete deletes it with its messages, and DeleteIfEmpty deletes it if it has no messages.
@@ -141,6 +170,15 @@ spec:
                   nullable: true
                   pattern: ^(\d+(\.\d*)?|\.\d+)([eE]\d+|[KMGTPE]i|[kMGTPE])?$
                   x-kubernetes-int-or-string: true
+                partitioner:
+                  description: "Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama). A change moves many keys. Without this field, the topic keeps its partitioner, which is xxh3 at first."
+                  enum:
+                    - xxh3
+                    - murmur2
+                    - crc32
+                    - fnv1a
+                  nullable: true
+                  type: string
                 partitions:
                   default: 1
                   description: Number of partitions. Can be increased; then many keys are assigned to another partition.

@@ -66,6 +66,19 @@ impl Batch {
         Ok(None)
     }
 
+    /// Calls `visit` with the delta of each record, and the timestamp of its Kafka producer if it has one.
+    ///
+    /// # Errors
+    /// [`BatchError::Kafka`].
+    pub fn each_timestamp(&self, mut visit: impl FnMut(u32, i64)) -> Result<(), BatchError> {
+        if self.time_source() != TimeSource::Leader {
+            for (delta, timestamp_ms) in self.deltas().zip(self.timestamps_ms()?) {
+                visit(delta, timestamp_ms?);
+            }
+        }
+        Ok(())
+    }
+
     /// Those of a batch in Kafka's format.
     fn timestamps_ms(
         &self,

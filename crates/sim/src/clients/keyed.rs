@@ -12,7 +12,7 @@ use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
 use hcube_core::rng::Rng;
 
 use super::publisher::encode;
-use crate::invariants::tables::{self, IN_TIME_US, TOMBSTONE_MS, Table, TableHistory};
+use crate::invariants::tables::{self, IN_TIME_US, KeyTable, TOMBSTONE_MS, TableHistory};
 use crate::invariants::violated;
 use crate::streams::once_in;
 
@@ -46,7 +46,7 @@ impl KeyedContext<'_> {
 #[derive(Debug)]
 pub(crate) enum KeyedClient {
     Writer(KeyWriter),
-    Reader(TableReader),
+    Reader(KeyReader),
     Consumer(HoleConsumer),
 }
 
@@ -126,16 +126,16 @@ impl KeyWriter {
 /// Reads the partition from its start to its end, again and again. Its table must be right if it was fast enough, which is Kafka's
 /// promise. It must also be right if no horizon has passed it, which is what a watch checks.
 #[derive(Debug, Default)]
-pub(crate) struct TableReader {
+pub(crate) struct KeyReader {
     /// The time and the horizon at the start.
     began: Option<(u64, u64)>,
     next: u64,
-    table: Table,
+    table: KeyTable,
     is_passed: bool,
     sleeps_until_us: u64,
 }
 
-impl TableReader {
+impl KeyReader {
     fn request(&mut self, context: &mut KeyedContext<'_>) -> Option<Request> {
         if self.next == 0 {
             self.began = Some((context.now_us, context.history.decision.horizon));

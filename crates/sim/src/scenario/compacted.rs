@@ -12,7 +12,7 @@ use hcube_core::topic::{Retention, slot_of};
 
 use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
 use crate::admin::Administrator;
-use crate::clients::keyed::{HoleConsumer, KeyWriter, KeyedClient, KeyedContext, TableReader};
+use crate::clients::keyed::{HoleConsumer, KeyReader, KeyWriter, KeyedClient, KeyedContext};
 use crate::clients::{pull, send_until_ok};
 use crate::convergence::differences;
 use crate::faults;
@@ -99,7 +99,7 @@ impl CompactedRun {
             };
             for partition in 0..PARTITIONS {
                 clients.push((partition, KeyedClient::Writer(KeyWriter::new(number as u64))));
-                clients.push((partition, KeyedClient::Reader(TableReader::default())));
+                clients.push((partition, KeyedClient::Reader(KeyReader::default())));
                 clients
                     .push((partition, KeyedClient::Consumer(HoleConsumer::new(changed.groups[number].id))));
             }
