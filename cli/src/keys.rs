@@ -31,8 +31,7 @@ pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> any
     query.limit = 10_000;
     match key {
         Some(key) if !watch => {
-            let mut request = KeyRequest::new(key);
-            request.partition = partition;
+            let request = key_request(key, partition)?;
             match client.get(&topic, &request).await.map_err(|error| explain(error, &topic))? {
                 Some(message) => printer.print(&message),
                 None => Err(ExitError::not_found(absence(client, &topic, request).await).into()),
@@ -77,12 +76,25 @@ async fn follow(client: &Client, query: KeysQuery, printer: &KeyPrinter<'_>) -> 
     }
 }
 
+fn key_request(key: String, partition: Option<u16>) -> anyhow::Result<KeyRequest> {
+    // It is part of a URL.
+    const BYTES_MAX: usize = 16_000;
+    let bytes = key.len();
+    anyhow::ensure!(
+        bytes <= BYTES_MAX,
+        "the key has {bytes} bytes, and at most {BYTES_MAX} can be named; list it with `hcube get TOPIC --prefix`, or delete it by \
+         publishing an empty value with the header hcube-null-value"
+    );
+    let mut request = KeyRequest::new(key);
+    request.partition = partition;
+    Ok(request)
+}
+
 /// Runs `hcube unset`.
 pub async fn unset(args: UnsetArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
     let UnsetArgs { topic, keys, partition } = args;
     for key in keys {
-        let mut request = KeyRequest::new(key.clone());
-        request.partition = partition;
+        let request = key_request(key.clone(), partition)?;
         let ack = client.delete_key(&topic, &request).await.map_err(|error| explain(error, &topic))?;
         output.info(format_args!("{} deleted", one_line(&key)));
         if output.is_json() {

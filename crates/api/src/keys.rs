@@ -70,8 +70,10 @@ impl KeyRequest {
     #[must_use]
     pub fn unknown(&self, partition: u16) -> Problem {
         let key: String = String::from_utf8_lossy(&self.key).chars().take(100).collect();
-        Problem::new(Code::NotFound, format!("key {key:?} has no value in partition {partition}"))
-            .with("reason", UNKNOWN_KEY)
+        let mut problem =
+            Problem::new(Code::NotFound, format!("key {key:?} has no value in partition {partition}"));
+        problem.title = "Unknown key".into();
+        problem.with("reason", UNKNOWN_KEY)
     }
 }
 

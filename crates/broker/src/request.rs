@@ -512,6 +512,8 @@ pub enum Answer {
     Compaction {
         state: CompactionState,
         messages: u64,
+        /// The offsets whose share of `messages` is estimated, and that share. Only if they are few enough to be read.
+        estimated: Option<(std::ops::Range<u64>, u64)>,
     },
     /// The response to [`Request::FetchRecords`] for a compacted partition, with the marks of the sender's replica.
     CompactedRecords {

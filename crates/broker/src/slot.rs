@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{PartitionId, SlotCommand};
 
-pub use compaction::DecisionTime;
+pub use compaction::{COUNTED_BYTES_MAX, DecisionTime};
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
 pub use partition::{Chunk, ChunkLocation, PartitionState};
 pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};

@@ -1,14 +1,21 @@
 //! How far topics are compacted, as their leaders report it.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use futures_util::{StreamExt as _, stream};
 use hcube_api::Problem;
+use hcube_api::messages::frames::BatchFrame;
 use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction};
+use hcube_broker::request::StartPosition;
+use hcube_broker::slot::COUNTED_BYTES_MAX;
 use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::meta::{Meta, Topic};
 
 use super::broker::{BrokerClient, topic_ref};
 use super::error::unexpected_answer;
+use super::reader::{ReadLimits, TopicReader};
 
 /// Partitions that are described concurrently.
 const CONCURRENCY: usize = 32;
@@ -45,12 +52,34 @@ impl BrokerClient {
             .request(Request::DescribeCompaction { topic: topic_ref(topic), partition, from })
             .await?
             .answer;
-        let Answer::Compaction { state, messages } = answer else { return Err(unexpected_answer(&answer)) };
+        let Answer::Compaction { state, mut messages, estimated } = answer else {
+            return Err(unexpected_answer(&answer));
+        };
+        if let Some((offsets, estimate)) = estimated {
+            messages = messages - estimate
+                + self.count_messages(topic, partition, &offsets).await.unwrap_or(estimate);
+        }
         let mut compaction = PartitionCompaction::default();
         compaction.messages = messages;
         compaction.compacted = state.marks.compacted;
         compaction.horizon = state.decision.horizon.max(state.marks.dropped);
         Ok(compaction)
+    }
+
+    /// The number of messages at these offsets, if one read returns all of them.
+    async fn count_messages(&self, topic: &Topic, partition: u16, offsets: &Range<u64>) -> Option<u64> {
+        let reader = TopicReader {
+            broker: self.clone(),
+            topic: Arc::new(topic.clone()),
+            replica: None,
+            leader: true,
+            skips_deleted: true,
+        };
+        let limits = ReadLimits { records: u32::MAX, bytes: COUNTED_BYTES_MAX, wait_ms: 0 };
+        let chunk = reader.read_stored(partition, StartPosition::Offset(offsets.start), limits).await.ok()?;
+        let frames = chunk.stored_frames().ok().filter(|_| chunk.next_offset() >= Some(offsets.end))?;
+        Some(frames.iter().flat_map(BatchFrame::offsets).filter(|offset| offsets.contains(offset)).count()
+            as u64)
     }
 
     /// The compaction of a topic, if it has ever asked for one. Partitions whose leader does not respond in time are unknown.

@@ -10,7 +10,9 @@ use hcube_broker::{Answer, Request};
 use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, MESSAGE_BYTES, PARTITIONER};
+use hcube_core::meta::settings::{
+    CLEANUP_POLICY, COMPACTED, CompactionRules, LAG_MAX, LAG_MIN, MESSAGE_BYTES, PARTITIONER,
+};
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
@@ -327,11 +329,18 @@ impl BrokerClient {
     }
 }
 
-/// Refuses what would lose the offsets of groups, or what older peers would ignore.
+/// Refuses what would lose the offsets of groups, what contradicts itself, and what older peers would ignore.
 fn check_annotations(name: &Name, annotations: &Annotations, level: u32) -> Result<(), Problem> {
     if annotations.contains_key(COMPACTED) && name.as_str() == KAFKA_GROUPS {
         let detail = format!("topic {name} cannot be compacted by key; it removes its old entries by itself");
         return Err(Problem::invalid(detail).with("setting", CLEANUP_POLICY));
+    }
+    if let Some(CompactionRules { lag_min_ms, lag_max_ms, .. }) = CompactionRules::of(annotations)
+        && lag_min_ms > lag_max_ms
+    {
+        let detail =
+            format!("{LAG_MIN} is {lag_min_ms}, and must not be more than {LAG_MAX}, which is {lag_max_ms}");
+        return Err(Problem::invalid(detail).with("setting", LAG_MIN));
     }
     if annotations.contains_key(PARTITIONER) && level < feature::COMPACTION {
         return Err(needs_level("a partitioner", feature::COMPACTION));

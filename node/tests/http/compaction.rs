@@ -113,6 +113,13 @@ async fn readers_continue_after_holes_and_older_clients_are_refused_there() {
         let old = send(pull("from=earliest").header("accept", BATCH)).await;
         assert_eq!((old.status, &old.json()["reason"]), (406, &json!("holes-unsupported")));
     }
+    for (before, left) in [(1, 3), (3, 2), (6, 1)] {
+        let purge = json!({ "before": before.to_string(), "partition": 0 }).to_string();
+        assert_eq!(send(cube.post(0, &format!("{TOPIC}/purge")).body(purge)).await.status, 200);
+        assert_eq!(send(cube.get(0, TOPIC)).await.json()["compaction"]["partitions"][0]["messages"], left);
+    }
+    let conflict = json!({ "settings": { "min.compaction.lag.ms": "2" } }).to_string();
+    assert_eq!(send(cube.request(0, Method::PATCH, TOPIC).body(conflict)).await.code(), "invalid-argument");
     let without_key = send(cube.post(1, &format!("{TOPIC}/messages")).body("text")).await;
     assert_eq!(without_key.code(), "invalid-argument");
 }

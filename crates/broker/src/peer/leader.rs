@@ -335,10 +335,11 @@ impl Peer {
                 self.check_exists(topic, *partition)?;
                 let state =
                     self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
+                let estimated = state.and_then(|state| state.estimated_part(*from));
                 let (state, messages) = state
                     .map(|state| (state.compaction(), state.messages(&(*from..u64::MAX))))
                     .unwrap_or_default();
-                Ok(Answer::Compaction { state, messages })
+                Ok(Answer::Compaction { state, messages, estimated })
             }
             Request::SlotOffsets { partitions, .. } => {
                 let slot = self.slots.get(&shard).map(|replica| &replica.slot);

@@ -1,5 +1,7 @@
 //! Decides how far to compact a partition.
 
+use std::ops::Range;
+
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::meta::settings::CompactionRules;
 
@@ -11,6 +13,8 @@ const SPARED_MS: u64 = 60_000;
 /// Fewer new bytes are not worth a compaction, until they are [`SMALL_AFTER_MS`] old.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 const SMALL_AFTER_MS: u64 = 600_000;
+/// At most this many bytes are read to count messages.
+pub const COUNTED_BYTES_MAX: u32 = 256 << 10;
 
 /// The time for a decision, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +54,17 @@ impl PartitionState {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(self.log_start()).max(decision.horizon) < decision.next_horizon
             && !failpoints::is_enabled(Failpoint::TombstoneWaitNotRestarted)
+    }
+
+    /// The offsets from this one on for which [`Self::messages`] is an estimate, and that estimate. `None` if there are none, or if they
+    /// have too many bytes to be counted.
+    #[must_use]
+    pub fn estimated_part(&self, from: u64) -> Option<(Range<u64>, u64)> {
+        let from = from.max(self.log_start());
+        let is_cut =
+            |chunk: &&Chunk| chunk.first < from && chunk.holes > 0 && chunk.bytes <= COUNTED_BYTES_MAX.into();
+        let part = from..self.chunks_from(from).next().filter(is_cut)?.end;
+        Some((part.clone(), self.messages(&part)))
     }
 
     /// The leader's next decision. `holds_horizon` keeps all tombstones for now.

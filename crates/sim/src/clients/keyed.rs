@@ -12,7 +12,7 @@ use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
 use hcube_core::rng::Rng;
 
 use super::publisher::encode;
-use crate::invariants::tables::{self, IN_TIME_US, KeyTable, TOMBSTONE_MS, TableHistory};
+use crate::invariants::tables::{self, IN_TIME_US, ReaderTable, TOMBSTONE_MS, TableHistory};
 use crate::invariants::violated;
 use crate::streams::once_in;
 
@@ -130,7 +130,7 @@ pub(crate) struct KeyReader {
     /// The time and the horizon at the start.
     began: Option<(u64, u64)>,
     next: u64,
-    table: KeyTable,
+    table: ReaderTable,
     is_passed: bool,
     sleeps_until_us: u64,
 }

@@ -15,7 +15,7 @@ use super::check;
 /// Records with their offsets.
 pub(crate) type Records = Vec<(u64, Record)>;
 /// The value of each key.
-pub(crate) type KeyTable = BTreeMap<Option<Bytes>, Bytes>;
+pub(crate) type ReaderTable = BTreeMap<Option<Bytes>, Bytes>;
 
 /// The records in batches from an offset on, and the offset after the last batch.
 pub(crate) fn records(from: u64, batches: &[StoredBatch]) -> (Records, u64) {
@@ -30,7 +30,7 @@ pub(crate) fn records(from: u64, batches: &[StoredBatch]) -> (Records, u64) {
     (records, end)
 }
 
-pub(crate) fn apply(table: &mut KeyTable, record: &Record) {
+pub(crate) fn apply(table: &mut ReaderTable, record: &Record) {
     if record.has_null_value() {
         table.remove(&record.key);
     } else {
@@ -63,7 +63,7 @@ pub(crate) struct TableHistory {
     horizons: BTreeMap<u64, u64>,
     reads: Vec<Read>,
     /// The tables of readers, with the offset that they had reached.
-    tables: Vec<(u64, KeyTable)>,
+    tables: Vec<(u64, ReaderTable)>,
 }
 
 impl TableHistory {
@@ -89,7 +89,7 @@ impl TableHistory {
     }
 
     /// A reader has this table after it has read up to the end.
-    pub fn observe_table(&mut self, end: u64, table: KeyTable) {
+    pub fn observe_table(&mut self, end: u64, table: ReaderTable) {
         self.tables.push((end, table));
     }
 
@@ -170,7 +170,7 @@ impl TableHistory {
             check!("offsets rise", records.next().is_none(), "a read of {offsets:?} is out of order");
         }
         for (end, table) in &self.tables {
-            let mut expected = KeyTable::new();
+            let mut expected = ReaderTable::new();
             self.log.range(..end).for_each(|(_, record)| apply(&mut expected, record));
             let wrong = table.keys().chain(expected.keys()).find(|key| table.get(key) != expected.get(key));
             check!(
