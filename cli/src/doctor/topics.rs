@@ -6,6 +6,7 @@ use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::{CompactionMode, Partitioner};
 use hcube_cli_common::output::counted;
 use hcube_client::{Client, Error, Message, Name};
+use hcube_core::feature;
 
 use super::Finding;
 
@@ -39,8 +40,19 @@ pub async fn check(client: &Client) -> Vec<Finding> {
         findings.extend(misplaced_keys(client, topic).await.ok().flatten());
     }
     if let count @ 1.. = with(CompactionMode::On).count() {
-        findings
-            .push(Finding::good("topics", format!("{} compacted by key", counted(count as u64, "topic"))));
+        let topics = counted(count as u64, "topic");
+        let waits = client.cluster().await.is_ok_and(|cluster| cluster.feature_level < feature::COMPACTION);
+        findings.push(if waits {
+            let detail =
+                format!("the compaction of {topics} waits for feature level {}", feature::COMPACTION);
+            Finding::problem(
+                "topics",
+                detail,
+                "update all peers, and do not hold the feature level".to_owned(),
+            )
+        } else {
+            Finding::good("topics", format!("{topics} compacted by key"))
+        });
     }
     findings
 }
@@ -85,12 +97,15 @@ fn judge(topic: &Name, own: Partitioner, partitions: u16, sample: &[Message]) ->
     if u64::from(partitions).saturating_pow(u32::try_from(keys.len()).unwrap_or(u32::MAX)) < ODDS_MIN {
         return None;
     }
-    let other =
-        Partitioner::ALL.into_iter().find(|other| misplaced.iter().all(|message| fits(*other, message)))?;
+    // A few keys may have been placed by hand, and librdkafka places the empty key at random.
+    let explains = |other: &Partitioner| {
+        10 * misplaced.iter().filter(|message| fits(*other, message)).count() >= 9 * misplaced.len()
+    };
+    let other = Partitioner::ALL.into_iter().find(explains)?;
     let detail = format!(
         "{topic} has the partitioner {own}, but a producer places keys with {other}; reads by key miss them"
     );
-    let next_step = if sample.iter().all(|message| fits(other, message)) {
+    let next_step = if sample.iter().all(|message| fits(other, message) || !fits(own, message)) {
         format!("hcube topic alter {topic} --partitioner {other}")
     } else {
         format!(
@@ -125,10 +140,12 @@ mod tests {
             |sample: &[Message]| judge(&"t".parse().unwrap(), Partitioner::Murmur2, 6, sample)?.next_step;
         assert_eq!(next_step(&placed(Partitioner::Murmur2)), None);
         assert_eq!(next_step(&placed(Partitioner::Crc32)[..3]), None, "a few keys may fit by chance");
-        assert_eq!(
-            next_step(&placed(Partitioner::Crc32)).unwrap(),
-            "hcube topic alter t --partitioner crc32"
-        );
+        let mut with_stray = placed(Partitioner::Crc32);
+        let stray = &mut with_stray[0];
+        stray.partition = (0..6)
+            .find(|at| *at != stray.partition && *at != Partitioner::Murmur2.partition(b"0", 6))
+            .unwrap();
+        assert_eq!(next_step(&with_stray).unwrap(), "hcube topic alter t --partitioner crc32");
         assert!(
             !next_step(&[placed(Partitioner::Crc32), placed(Partitioner::Murmur2)].concat())
                 .unwrap()
