@@ -28,6 +28,7 @@ mod query;
 pub mod stream;
 pub mod syntax;
 pub mod topics;
+pub mod transactions;
 mod unicode;
 pub mod usage;
 

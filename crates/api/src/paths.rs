@@ -13,7 +13,9 @@ pub const MESSAGES: &str = "/v1/topics/{topic}/messages";
 pub const TOPIC_SIZE: &str = "/v1/topics/{topic}/size";
 /// Deletes messages of a topic.
 pub const PURGE: &str = "/v1/topics/{topic}/purge";
-/// Publish stream.
+/// The transactions that have not ended.
+pub const TRANSACTIONS: &str = "/v1/transactions";
+/// Publish stream, and the atomic publish.
 pub const PUBLISH: &str = "/v1/publish";
 /// Registers a publisher.
 pub const PUBLISHERS: &str = "/v1/publishers";

@@ -5,18 +5,23 @@
 //! ```
 //!
 //! The record batch is the last field of a publish, so that it can be served directly from the log: it starts after
-//! [`PUBLISH_HEADER_BYTES`].
+//! [`PUBLISH_HEADER_BYTES`]. A publish with a mark wraps one without: tag, u32 length, the mark in postcard, the publish.
 
 use bytes::Bytes;
-use hcube_core::codec::{DecodeError, Reader, Writer};
+use hcube_core::codec::{DecodeError, Reader, Writer, length_u32};
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::ids::{ConsumerGroupId, ProducerId, TopicId};
 use hcube_core::topic::{Name, read_name};
 use serde::{Deserialize, Serialize};
 
+use crate::slot::CompactionDecision;
+use crate::transaction::{TransactionCommand, TransactionMark};
+
 /// Bytes before the record batch in a publish.
 pub const PUBLISH_HEADER_BYTES: usize = 35;
 const PUBLISH_TAG: u8 = 1;
+const BEGIN_TAG: u8 = 10;
+const END_TAG: u8 = 11;
 
 /// A partition of a topic. A deleted and recreated topic has a new ID.
 pub type PartitionId = (TopicId, u16);
@@ -32,6 +37,8 @@ pub enum SlotCommand {
         timestamp_ms: u64,
         /// The batch as its publisher built it.
         batch: Bytes,
+        /// With one, the tag is 10 for a beginning and 11 for an end. From [`hcube_core::feature::TRANSACTIONS`] on.
+        mark: Option<Box<TransactionMark>>,
     },
     /// Tag 2: opens a partition for publishes.
     Open {
@@ -72,8 +79,10 @@ pub enum SlotCommand {
     UnregisterPublisher { name: Name },
     /// Tag 8, from [`hcube_core::feature::TIME_CORRECTIONS`] on: corrects the time of the slot.
     ChangeTime(TimeChange),
-    /// Tag 9, from [`hcube_core::feature::COMPACTION`] on: has the fields of a [`CompactionDecision`](crate::slot::CompactionDecision).
-    Compact { partition: PartitionId, below: u64, horizon: u64, next_horizon: u64, since_ms: u64 },
+    /// Tag 9, from [`hcube_core::feature::COMPACTION`] on.
+    Compact { partition: PartitionId, decision: CompactionDecision },
+    /// Tag 12, from [`hcube_core::feature::TRANSACTIONS`] on. Encoded with postcard.
+    Transaction(TransactionCommand),
 }
 
 /// A change of a slot's time, see [`crate::slot::TimeCorrection`]. All times are in milliseconds since 1970.
@@ -160,10 +169,10 @@ pub struct PreviousRegistration {
     pub fenced_by: Option<u32>,
 }
 
-/// Whether an entry of a slot's log is a publish.
+/// Whether an entry of a slot's log is a publish, and does not end a transaction.
 #[must_use]
 pub fn is_publish(entry: &[u8]) -> bool {
-    entry.first() == Some(&PUBLISH_TAG)
+    matches!(entry.first(), Some(&(PUBLISH_TAG | BEGIN_TAG)))
 }
 
 impl SlotCommand {
@@ -171,7 +180,13 @@ impl SlotCommand {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         match self {
-            Self::Publish { partition, base_offset, timestamp_ms, batch } => {
+            Self::Publish { partition, base_offset, timestamp_ms, batch, mark } => {
+                if let Some(mark) = mark {
+                    let encoded = postcard::to_extend(mark, Vec::new()).expect("marks can be encoded");
+                    out.u8(if matches!(**mark, TransactionMark::Begin(_)) { BEGIN_TAG } else { END_TAG });
+                    out.u32(length_u32(encoded.len()));
+                    out.extend_from_slice(&encoded);
+                }
                 out.reserve_exact(PUBLISH_HEADER_BYTES + batch.len());
                 out.u8(PUBLISH_TAG);
                 write_partition(&mut out, *partition);
@@ -224,10 +239,15 @@ impl SlotCommand {
                 out.u8(kind);
                 out.u64(time_ms);
             }
-            Self::Compact { partition, below, horizon, next_horizon, since_ms } => {
+            Self::Compact { partition, decision } => {
                 out.u8(9);
                 write_partition(&mut out, *partition);
-                [below, horizon, next_horizon, since_ms].into_iter().for_each(|number| out.u64(*number));
+                let CompactionDecision { below, horizon, next_horizon, since_ms, clear_below } = *decision;
+                [below, horizon, next_horizon, since_ms, clear_below].into_iter().for_each(|number| out.u64(number));
+            }
+            Self::Transaction(command) => {
+                out.u8(12);
+                out = postcard::to_extend(command, out).expect("commands can be encoded");
             }
         }
         out.into()
@@ -238,13 +258,15 @@ impl SlotCommand {
     /// # Errors
     /// If the bytes are not a valid command.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let (mark, start) = split_mark(&bytes).ok_or(DecodeError::Invalid("marked publish"))?;
+        let mark = mark.map(postcard::from_bytes).transpose().map_err(|_| DecodeError::Invalid("mark"))?;
+        let mut reader = Reader::new(if start == 0 { bytes } else { bytes.slice(start..) });
         let command = match reader.u8("slot command")? {
             PUBLISH_TAG => {
                 let partition = read_partition(&mut reader)?;
                 let base_offset = reader.u64("base offset")?;
                 let timestamp_ms = reader.u64("timestamp")?;
-                return Ok(Self::Publish { partition, base_offset, timestamp_ms, batch: reader.rest() });
+                return Ok(Self::Publish { partition, base_offset, timestamp_ms, batch: reader.rest(), mark });
             }
             2 => {
                 Self::Open { partition: read_partition(&mut reader)?, version: reader.u64("topics version")? }
@@ -269,11 +291,18 @@ impl SlotCommand {
             }),
             9 => Self::Compact {
                 partition: read_partition(&mut reader)?,
-                below: reader.u64("end of a compaction")?,
-                horizon: reader.u64("horizon")?,
-                next_horizon: reader.u64("next horizon")?,
-                since_ms: reader.u64("time")?,
+                decision: CompactionDecision {
+                    below: reader.u64("end of a compaction")?,
+                    horizon: reader.u64("horizon")?,
+                    next_horizon: reader.u64("next horizon")?,
+                    since_ms: reader.u64("time")?,
+                    clear_below: reader.u64("end of a clearing")?,
+                },
             },
+            12 => {
+                let command = postcard::from_bytes(&reader.rest());
+                return command.map(Self::Transaction).map_err(|_| DecodeError::Invalid("transaction"));
+            }
             tag => return Err(DecodeError::Unknown { what: "slot command", value: tag.into() }),
         };
         reader.finish()?;
@@ -284,8 +313,17 @@ impl SlotCommand {
 /// The record batch of a log entry, if the entry is a publish.
 #[must_use]
 pub fn batch_of(entry: &Bytes) -> Option<Bytes> {
-    (entry.first() == Some(&1) && entry.len() > PUBLISH_HEADER_BYTES)
-        .then(|| entry.slice(PUBLISH_HEADER_BYTES..))
+    let (_, start) = split_mark(entry)?;
+    (entry.get(start) == Some(&PUBLISH_TAG) && entry.len() > start + PUBLISH_HEADER_BYTES)
+        .then(|| entry.slice(start + PUBLISH_HEADER_BYTES..))
+}
+
+/// The encoded mark of an entry, if it has one, and the position of the command behind it. `None` if no publish follows a mark.
+fn split_mark(entry: &[u8]) -> Option<(Option<&[u8]>, usize)> {
+    let Some((&(BEGIN_TAG | END_TAG), rest)) = entry.split_first() else { return Some((None, 0)) };
+    let (length, rest) = rest.split_first_chunk()?;
+    let (mark, publish) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    (publish.first() == Some(&PUBLISH_TAG)).then_some((Some(mark), entry.len() - publish.len()))
 }
 
 fn write_partition(out: &mut Vec<u8>, (topic, partition): PartitionId) {
@@ -327,10 +365,14 @@ mod tests {
             let partition = (TopicId(topic), partition);
             let name: Name = "reader-1".parse().unwrap();
             let batch = Bytes::from([&[7][..], &batch].concat());
-            let publish = SlotCommand::Publish { partition, base_offset: number, timestamp_ms, batch: batch.clone() };
-            prop_assert_eq!(batch_of(&publish.encode()), Some(batch));
+            let publish = |mark| SlotCommand::Publish { partition, base_offset: number, timestamp_ms, batch: batch.clone(), mark };
+            let id = crate::transaction::TransactionalId { scope: String::new(), name: name.to_string() };
+            let marked = publish(Some(Box::new(TransactionMark::End { id: id.clone(), commits: true })));
+            prop_assert_eq!([&publish(None), &marked].map(|one| batch_of(&one.encode())), [Some(batch.clone()), Some(batch.clone())]);
             for command in [
-                publish,
+                publish(None),
+                marked,
+                SlotCommand::Transaction(TransactionCommand::Discard { partition, id }),
                 SlotCommand::Open { partition, version: number },
                 SlotCommand::Close { topic: TopicId(topic), version: number },
                 SlotCommand::LogStart { partition, offset: number },

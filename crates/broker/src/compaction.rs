@@ -8,7 +8,7 @@ use std::ops::Range;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use crate::command::PartitionId;
-use crate::slot::Chunk;
+use crate::slot::{AbortedBatches, Chunk};
 
 /// A step of a pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub struct CompactionStep {
     pub dirty: Option<Range<u64>>,
     /// Tombstones below this offset are removed.
     pub horizon: u64,
+    /// These batches are removed too, and replace no record.
+    pub aborted: AbortedBatches,
     /// The chunks that the pass has not examined yet, with their files.
     pub chunks: Vec<(Chunk, SortedFileMeta)>,
     /// The file to write.

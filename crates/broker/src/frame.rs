@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! u8 tag; 1 = Raft messages: u32 count, envelopes; 2 = request and 3 = response: postcard; 4 = cancel: u64;
-//! 5 = clock: u64; 6 = the order of a publish and its request: postcard
+//! 5 = clock: u64; 6 = the order of a publish and its request; 7 = the isolation of a pull and its request;
+//! 8 = the ends of a partition and their response: all postcard
 //! ```
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use hcube_core::ids::{NodeId, Vertex};
 use serde::{Deserialize, Serialize};
 
 use crate::request::{Answer, Error, Request};
+use crate::transaction::Isolation;
 
 /// Expected size of a request or response without its records, to allocate the buffer.
 const OVERHEAD_BYTES: usize = 512;
@@ -95,15 +97,21 @@ impl Frame {
             }
             Self::Request(request) => {
                 out.reserve(OVERHEAD_BYTES + request.request.bytes());
-                out.u8(if request.order.is_some() { 6 } else { 2 });
-                if let Some(order) = &request.order {
-                    out = postcard(postcard::to_extend(order, out));
+                match (&request.order, &request.request) {
+                    (Some(order), _) => out = postcard(postcard::to_extend(&(6u8, order), out)),
+                    (None, Request::Pull(pull)) if pull.isolation != Isolation::Visible => {
+                        out = postcard(postcard::to_extend(&(7u8, pull.isolation), out));
+                    }
+                    _ => out.u8(2),
                 }
                 postcard(postcard::to_extend(request, out))
             }
             Self::Response(response) => {
                 out.reserve(OVERHEAD_BYTES + response.result.as_ref().map_or(0, Answer::bytes));
-                out.u8(3);
+                match response.result.as_ref().ok().and_then(Answer::ends) {
+                    Some(ends) => out = postcard(postcard::to_extend(&(8u8, ends), out)),
+                    None => out.u8(3),
+                }
                 postcard(postcard::to_extend(response, out))
             }
             Self::Cancel(id) => {
@@ -144,6 +152,20 @@ impl Frame {
             6 => {
                 let (order, request) = decode_all(&reader.rest())?;
                 Ok(Self::Request(ForwardedRequest { order: Some(order), ..request }))
+            }
+            7 => {
+                let (isolation, mut forwarded): (_, ForwardedRequest) = decode_all(&reader.rest())?;
+                if let Request::Pull(pull) = &mut forwarded.request {
+                    pull.isolation = isolation;
+                }
+                Ok(Self::Request(forwarded))
+            }
+            8 => {
+                let (found, mut response): (_, ForwardedResponse) = decode_all(&reader.rest())?;
+                if let Ok(Answer::Pulled { ends, .. } | Answer::Partition { ends, .. }) = &mut response.result {
+                    *ends = Some(found);
+                }
+                Ok(Self::Response(response))
             }
             tag => Err(DecodeError::Unknown { what: "frame", value: tag.into() }),
         }
@@ -190,6 +212,7 @@ mod tests {
             wait_ms: 11,
             replica: Some(NodeId(number)),
             leader: true,
+            isolation: if number % 2 == 1 { Isolation::Committed } else { Isolation::Visible },
         };
         vec![
             Request::Publish { topic: topic.clone(), partition: 1, batch: one_record(batch) },
@@ -213,7 +236,9 @@ mod tests {
             for frame in [Frame::Cancel(id), Frame::Clock { wall_ms: number }] {
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }
-            for result in [Ok(Answer::NodeGroups(Vec::new())), Err(Error::SequenceGap { expected: number })] {
+            let ends = Some(crate::transaction::IsolatedEnds { committed: id, uncommitted: number });
+            let pulled = Answer::Pulled { from: 1, batches: Vec::new(), high_watermark: 2, log_start: 0, ends };
+            for result in [Ok(pulled), Ok(Answer::NodeGroups(Vec::new())), Err(Error::SequenceGap { expected: number })] {
                 let frame = Frame::Response(ForwardedResponse { id, result, path: path.clone() });
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }

@@ -18,6 +18,7 @@ pub mod recovery;
 pub mod request;
 pub mod slot;
 pub mod start;
+pub mod transaction;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,6 +61,9 @@ pub struct Config {
     pub merge: MergePolicy,
     /// Bytes that one step of a compaction writes, unless a single chunk has more. It needs that much free space.
     pub compaction_step_bytes: u64,
+    /// With more aborted transactions in a slot, the records of the oldest ones are cleared. With four times as many, no transaction
+    /// begins there.
+    pub aborted_max: usize,
     /// The newest feature level that this peer supports.
     pub feature_level: u32,
     /// Bytes of publishes that a peer still accepts from leaders after its disk became full. The log must have more space
@@ -78,6 +82,7 @@ impl Default for Config {
             slot_state_bytes_max: limits::SLOT_STATE_BYTES_MAX,
             merge: MergePolicy::default(),
             compaction_step_bytes: 64 << 20,
+            aborted_max: 4_096,
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
         }
@@ -239,8 +244,20 @@ pub struct ReadPlan {
     pub max_records: u64,
     /// Whether to return the batches without a record too, so that all offsets are covered.
     pub keeps_holes: bool,
+    pub filter: ReadFilter,
     /// Where to read, in order of offsets.
     pub sources: Vec<BatchSource>,
+}
+
+/// What a read leaves out because of transactions. By default, nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReadFilter {
+    /// The read ends at this offset.
+    pub end: Option<u64>,
+    /// These batches count as holes.
+    pub aborted: slot::AbortedBatches,
+    /// Whether holes after the last record are returned, as one batch.
+    pub reports_last_hole: bool,
 }
 
 /// Where one or more consecutive batches are stored.

@@ -8,6 +8,7 @@
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
 //!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them,
 //!   `compaction` removes those that a later one with the same key replaces.
+//! - Transactions: `transactions` coordinates them, `participant` adds batches and markers, `errands` has the requests between both.
 //! - `tick` runs all periodic work.
 
 mod addresses;
@@ -20,11 +21,13 @@ mod compaction;
 mod conf_step;
 mod consumer_groups;
 mod coordinator;
+mod errands;
 mod flush;
 mod force_recovery;
 mod forward;
 mod leader;
 mod membership;
+mod participant;
 mod partitions;
 mod pipeline;
 mod publish;
@@ -39,6 +42,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tick;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,6 +71,7 @@ use pipeline::Pipelines;
 use replica::{Leadership, SlotReplica};
 use retention::LogStartSearches;
 use staging::Staging;
+pub use participant::OldestTransaction;
 pub use status::Status;
 
 /// Longest delay in milliseconds before the commit index is sent to followers, if no new entries carry it.
@@ -107,6 +112,10 @@ pub struct Peer {
     broken_links: BTreeMap<NodeId, u64>,
     flushes: FlushQueue,
     compactions: Compactions,
+    errands: errands::Errands,
+    /// The transactions that this peer coordinates.
+    driven: BTreeMap<transactions::TransactionKey, transactions::Driven>,
+    participation: participant::Participation,
     searches: LogStartSearches,
     staging: BTreeMap<ShardId, Staging>,
     /// Bytes of records that catching up may still fetch in this tick.

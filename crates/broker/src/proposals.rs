@@ -11,6 +11,7 @@ use hcube_core::record::{Batch, BatchProducer};
 
 use crate::command::{PartitionId, SlotCommand};
 use crate::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
+use crate::transaction::{ProducerEpoch, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId};
 
 /// Proposals of one leader in one term that are not applied yet.
 #[derive(Debug, Default)]
@@ -27,6 +28,23 @@ pub struct Proposals {
     added: BTreeMap<u64, usize>,
     /// A change of the slot's time, with the log index.
     time_change: Option<u64>,
+    /// The last change of each transaction in a partition, with the log index. `None` if it ends the transaction.
+    transactions: BTreeMap<PartitionId, BTreeMap<TransactionalId, (u64, Option<Membership>)>>,
+}
+
+/// A transaction that is open in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Membership {
+    pub serial: Serial,
+    pub producer: ProducerEpoch,
+    /// The producer of its batches. [`ProducerId::NONE`] if they are held.
+    pub writer: ProducerId,
+}
+
+impl Membership {
+    fn new(head: &TransactionHead, writer: ProducerId) -> Self {
+        Self { serial: head.serial, producer: head.producer, writer }
+    }
 }
 
 /// Pending batches of one partition.
@@ -112,6 +130,37 @@ impl Proposals {
         }
     }
 
+    /// The transaction of an ID that will be open in a partition after all proposals are applied.
+    #[must_use]
+    pub fn membership(&self, slot: &SlotStateMachine, partition: PartitionId, id: &TransactionalId) -> Option<Membership> {
+        if let Some((_, pending)) = self.transactions.get(&partition).and_then(|all| all.get(id)) {
+            return *pending;
+        }
+        let open = slot.partition(partition)?.open_transactions().iter().find(|open| open.head.id == *id)?;
+        Some(Membership::new(&open.head, open.records.map_or(ProducerId::NONE, |records| records.producer)))
+    }
+
+    /// The log index of the last pending command that begins or ends a transaction in a partition, or holds its records.
+    #[must_use]
+    pub fn transaction_index(&self, partition: PartitionId, id: &TransactionalId) -> Option<u64> {
+        Some(self.transactions.get(&partition)?.get(id)?.0)
+    }
+
+    /// Whether the next batch of this producer would become part of a transaction.
+    #[must_use]
+    pub fn has_transaction(&self, slot: &SlotStateMachine, partition: PartitionId, writer: ProducerId) -> bool {
+        let applied = slot.partition(partition).map_or(&[][..], |state| state.open_transactions());
+        let applied = applied.iter().filter(|open| open.records.is_some_and(|records| records.producer == writer));
+        let pending = self.transactions.get(&partition).into_iter().flat_map(BTreeMap::keys);
+        let mut ids = applied.map(|open| &open.head.id).chain(pending);
+        writer != ProducerId::NONE
+            && ids.any(|id| self.membership(slot, partition, id).is_some_and(|open| open.writer == writer))
+    }
+
+    fn change_transaction(&mut self, index: u64, partition: PartitionId, id: &TransactionalId, open: Option<Membership>) {
+        self.transactions.entry(partition).or_default().insert(id.clone(), (index, open));
+    }
+
     /// Whether the partition will be open after all proposals are applied.
     #[must_use]
     pub fn is_open(&self, slot: &SlotStateMachine, id: PartitionId) -> bool {
@@ -149,7 +198,15 @@ impl Proposals {
             self.added.insert(index, added);
         }
         match (command, batch) {
-            (SlotCommand::Publish { partition, base_offset, timestamp_ms, .. }, Some(batch)) => {
+            (SlotCommand::Publish { partition, base_offset, timestamp_ms, mark, .. }, Some(batch)) => {
+                match mark.as_deref() {
+                    Some(TransactionMark::Begin(head)) => {
+                        let open = Membership::new(head, batch.producer().id);
+                        self.change_transaction(index, *partition, &head.id, Some(open));
+                    }
+                    Some(TransactionMark::End { id, .. }) => self.change_transaction(index, *partition, id, None),
+                    None => {}
+                }
                 assert!(*timestamp_ms >= self.timestamp_ms, "proposed timestamps decrease");
                 assert!(self.time_change.is_none(), "a publish does not wait for the slot's new time");
                 self.timestamp_ms = *timestamp_ms;
@@ -162,6 +219,12 @@ impl Proposals {
                 self.closed.insert(*topic, index);
             }
             (SlotCommand::ChangeTime(_), _) => self.time_change = Some(index),
+            (SlotCommand::Transaction(TransactionCommand::Hold { partition, head, .. }), _) => {
+                self.change_transaction(index, *partition, &head.id, Some(Membership::new(head, ProducerId::NONE)));
+            }
+            (SlotCommand::Transaction(TransactionCommand::Discard { partition, id }), _) => {
+                self.change_transaction(index, *partition, id, None);
+            }
             _ => {}
         }
     }
@@ -198,6 +261,10 @@ impl Proposals {
         self.opened.retain(|_, proposed| *proposed > index);
         self.closed.retain(|_, proposed| *proposed > index);
         self.added.retain(|proposed, _| *proposed > index);
+        self.transactions.retain(|_, all| {
+            all.retain(|_, (proposed, _)| *proposed > index);
+            !all.is_empty()
+        });
         if self.time_change.take_if(|proposed| *proposed <= index).is_some() {
             // Nothing was published since the proposal. The applied state has the new time.
             self.timestamp_ms = 0;
@@ -300,7 +367,7 @@ mod tests {
             if let PublishDecision::Append { base_offset, timestamp_ms } = decision {
                 let batch_bytes = batch.bytes().clone();
                 let command =
-                    SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch_bytes };
+                    SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch_bytes, mark: None };
                 self.propose(command, Some(batch));
             }
             decision

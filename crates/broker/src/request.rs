@@ -20,7 +20,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{GroupChange, PartitionId, PreviousRegistration};
 use crate::recovery::MetadataStatus;
-use crate::slot::{CompactionMarks, CompactionState, PublisherRegistration, TimeSpan};
+use crate::slot::{CompactionMarks, CompactionState, OpenTransaction, PublisherRegistration, TimeSpan, TransactionalIdState};
+use crate::transaction::{
+    IsolatedEnds, Isolation, ProducerView, TransactionAnswer, TransactionChange, TransactionEnd, TransactionQuery, TransactionalId,
+    TransactionalPublish,
+};
 
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
@@ -53,6 +57,9 @@ pub struct Pull {
     pub replica: Option<NodeId>,
     /// Whether the leader must respond, because another replica could not decide.
     pub leader: bool,
+    /// Another one than the default needs [`hcube_core::feature::TRANSACTIONS`]. Encoded by [`crate::frame`].
+    #[serde(skip)]
+    pub isolation: Isolation,
 }
 
 /// A request to the cluster.
@@ -213,6 +220,33 @@ pub enum Request {
         /// Counts the records from this offset on.
         from: u64,
     },
+    /// Changes a transaction at its coordinator. This and the following requests need [`hcube_core::feature::TRANSACTIONS`].
+    Transact {
+        id: TransactionalId,
+        change: TransactionChange,
+    },
+    QueryTransaction {
+        id: TransactionalId,
+        query: TransactionQuery,
+    },
+    /// Returns the transactional IDs of a slot.
+    ListTransactions {
+        slot: Slot,
+        /// Only those of this scope.
+        scope: Option<String>,
+        /// Also those without a transaction.
+        has_idle: bool,
+    },
+    PublishInTransaction(Box<TransactionalPublish>),
+    /// From a coordinator to a participant.
+    EndTransaction(TransactionEnd),
+    /// Returns the open transactions of a partition.
+    OpenTransactions {
+        topic: TopicRef,
+        partition: u16,
+        /// Whether to return its producers too.
+        has_producers: bool,
+    },
 }
 
 /// Which peer can handle a request.
@@ -257,7 +291,17 @@ impl Request {
             Self::FindTopic { .. } => read("find-topic", Route::Leader),
             // Batches of a producer are deduplicated, but the first response may still arrive. Only the publisher may
             // retry.
-            Self::Publish { .. } => write("publish"),
+            Self::Publish { .. } | Self::PublishInTransaction(_) => write("publish"),
+            // A late retry would fence the next producer, or end the next transaction.
+            Self::Transact {
+                change: TransactionChange::Init { .. } | TransactionChange::Decide { fresh: None, .. },
+                ..
+            } => write("transact"),
+            Self::Transact { .. } => idempotent_write("transact"),
+            Self::EndTransaction(_) => idempotent_write("end-transaction"),
+            Self::QueryTransaction { .. } | Self::ListTransactions { .. } | Self::OpenTransactions { .. } => {
+                read("describe-transactions", Route::Leader)
+            }
             Self::Pull(Pull { replica: Some(node), .. }) => read("pull", Route::Node(*node)),
             Self::Pull(Pull { leader: true, .. }) => read("pull", Route::Leader),
             Self::Pull(_) => read("pull", Route::AnyReplica),
@@ -329,6 +373,7 @@ impl Request {
             | Self::TimeIndex { topic, partition, .. }
             | Self::OpenRuns { topic, partition, .. }
             | Self::DescribeCompaction { topic, partition, .. }
+            | Self::OpenTransactions { topic, partition, .. }
             | Self::Coordinate { topic, partition, .. }
             | Self::Consume(Consume { topic, partition, .. })
             | Self::DescribeGroup { topic, partition, .. } => {
@@ -338,7 +383,10 @@ impl Request {
                 slot_of_client(name, meta.slots).into()
             }
             Self::FetchRecords { shard, .. } => *shard,
-            Self::SlotOffsets { slot, .. } => (*slot).into(),
+            Self::SlotOffsets { slot, .. } | Self::ListTransactions { slot, .. } => (*slot).into(),
+            Self::Transact { id, .. } | Self::QueryTransaction { id, .. } => id.slot(meta.slots).into(),
+            Self::PublishInTransaction(publish) => slot_of(&publish.topic.name, publish.partition, meta.slots).into(),
+            Self::EndTransaction(end) => end.participant.slot.into(),
         }
     }
 
@@ -372,6 +420,10 @@ impl Request {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Publish { batch, .. } => 256 + batch.bytes().len(),
+            Self::PublishInTransaction(publish) => 256 + publish.batch.bytes().len(),
+            Self::Transact { change: TransactionChange::Join { participants, .. }, .. } => {
+                256 + size_of_val(&participants[..])
+            }
             Self::Coordinate { body, .. } => 256 + body.len(),
             Self::ChangeAccess(change) => 256 + change.encoded_bytes(),
             Self::Consume(consume) => 256 + consume.changes.len() * size_of::<GroupChange>(),
@@ -460,20 +512,26 @@ pub enum Answer {
         /// response is from a peer of feature level 1. In a compacted topic, batches may have holes in and between them.
         from: u64,
         batches: Vec<StoredBatch>,
-        /// Records below this offset are committed. Other replicas may have a higher value.
+        /// Where the partition ends for the isolation of the pull. Other replicas may have a higher value.
         high_watermark: u64,
         /// The first offset that is not deleted.
         log_start: u64,
+        /// Only if the partition has had a transaction. Encoded by [`crate::frame`].
+        #[serde(skip)]
+        ends: Option<IsolatedEnds>,
     },
     Partition {
         /// The first offset that is not deleted.
         log_start: u64,
-        /// Records below this offset are committed.
+        /// Where the partition ends for hcube's own readers.
         high_watermark: u64,
         /// Size of the batches.
         bytes: u64,
         leader: NodeId,
         replicas: Vec<ReplicaStatus>,
+        /// As in [`Answer::Pulled`].
+        #[serde(skip)]
+        ends: Option<IsolatedEnds>,
     },
     Publisher(PublisherRegistration),
     Consumed {
@@ -520,9 +578,21 @@ pub enum Answer {
         batches: Vec<StoredBatch>,
         marks: CompactionMarks,
     },
+    Transaction(TransactionAnswer),
+    TransactionalIds(Vec<(TransactionalId, TransactionalIdState)>),
+    OpenTransactions {
+        open: Vec<OpenTransaction>,
+        producers: Vec<ProducerView>,
+    },
 }
 
 impl Answer {
+    /// The ends of a partition that has had a transaction.
+    #[must_use]
+    pub fn ends(&self) -> Option<IsolatedEnds> {
+        if let Self::Pulled { ends, .. } | Self::Partition { ends, .. } = self { *ends } else { None }
+    }
+
     /// Approximate size of the records in bytes, to allocate a buffer.
     #[must_use]
     pub fn bytes(&self) -> usize {

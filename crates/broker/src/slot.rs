@@ -1,8 +1,9 @@
-//! The replicated state machine of a slot: partitions, offsets, deduplication, consumer groups and registrations.
+//! The replicated state machine of a slot: partitions, offsets, deduplication, consumer groups, registrations and transactions.
 //!
 //! Every replica applies the same committed commands in log order. Only the locations of the records
 //! ([`partition::Chunk`]) differ between replicas.
 
+mod aborted;
 mod compaction;
 mod idle_producers;
 mod marks;
@@ -13,6 +14,8 @@ mod publishers;
 mod snapshot;
 mod time;
 mod time_index;
+mod transactional_ids;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,7 +26,9 @@ use hcube_log::SortedFileId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{PartitionId, SlotCommand};
+use crate::transaction::TransactionMark;
 
+pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
 pub use compaction::{COUNTED_BYTES_MAX, DecisionTime};
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
 pub use partition::{Chunk, ChunkLocation, PartitionState};
@@ -31,6 +36,8 @@ pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};
 pub use progress::GroupProgress;
 pub use time::TimeCorrection;
 pub use time_index::TimeSpan;
+pub use transactional_ids::{CoordinatedTransaction, TransactionResult, TransactionalIdState, TransactionalIds};
+pub use transactions::OpenTransaction;
 
 /// Maximum size of a registration in the encoded state, without the name.
 const REGISTRATION_BYTES: usize = 30;
@@ -61,6 +68,9 @@ pub struct SlotStateMachine {
     /// Encoded by [`snapshot`], if there is one.
     #[serde(skip)]
     correction: Option<TimeCorrection>,
+    /// Encoded by [`snapshot`], if there are any.
+    #[serde(skip)]
+    transactional_ids: TransactionalIds,
     /// Number of producers in all partitions.
     #[serde(skip)]
     producers: usize,
@@ -79,6 +89,7 @@ pub enum Applied {
     Fenced {
         epoch: u32,
     },
+    Transaction(TransactionResult),
     Done,
 }
 
@@ -100,26 +111,35 @@ impl SlotStateMachine {
     /// # Panics
     /// If offsets have gaps, timestamps decrease, or a batch is duplicated. Leaders never propose that.
     pub fn apply(&mut self, index: u64, command: &SlotCommand) -> Applied {
-        if let SlotCommand::Consume { partition, group, rules, time_ms, changes } = command {
-            let Some(partition) = self.partitions.get_mut(partition) else { return Applied::NotOpen };
-            let before = partition.state_bytes();
-            partition.consume(index, *group, *rules, *time_ms, changes);
-            self.state_bytes = self.state_bytes + partition.state_bytes() - before;
-            return Applied::Done;
+        // These know their size only afterwards.
+        match command {
+            SlotCommand::Consume { partition, group, rules, time_ms, changes } => {
+                return self.change_partition(*partition, |state| state.consume(index, *group, *rules, *time_ms, changes));
+            }
+            SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, mark } => {
+                return self.publish(index, *partition, *base_offset, *timestamp_ms, (batch, mark.as_deref()));
+            }
+            SlotCommand::Transaction(command) => return self.apply_transaction(index, command),
+            _ => {}
         }
         let (added, removed) = self.state_bytes_delta(command);
-        let applied = self.apply_command(index, command);
+        let applied = self.apply_command(command);
         if applied != Applied::NotOpen {
             self.state_bytes = self.state_bytes + added - removed;
         }
         applied
     }
 
-    fn apply_command(&mut self, index: u64, command: &SlotCommand) -> Applied {
+    fn change_partition(&mut self, id: PartitionId, change: impl FnOnce(&mut PartitionState)) -> Applied {
+        let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
+        let before = partition.state_bytes();
+        change(partition);
+        self.state_bytes = self.state_bytes + partition.state_bytes() - before;
+        Applied::Done
+    }
+
+    fn apply_command(&mut self, command: &SlotCommand) -> Applied {
         match command {
-            SlotCommand::Publish { partition, base_offset, timestamp_ms, batch } => {
-                self.publish(index, *partition, *base_offset, *timestamp_ms, batch)
-            }
             SlotCommand::Open { partition, version } => {
                 if *version < self.closed_version {
                     return Applied::NotOpen;
@@ -133,28 +153,16 @@ impl SlotStateMachine {
                 self.count_producers();
                 Applied::Done
             }
-            SlotCommand::LogStart { partition, offset } => match self.partitions.get_mut(partition) {
-                Some(partition) => {
-                    let before = partition.state_bytes();
-                    partition.truncate_below(*offset);
-                    self.state_bytes = self.state_bytes + partition.state_bytes() - before;
-                    Applied::Done
-                }
-                None => Applied::NotOpen,
-            },
-            SlotCommand::Compact { partition, below, horizon, next_horizon, since_ms } => {
-                let Some(partition) = self.partitions.get_mut(partition) else { return Applied::NotOpen };
-                let decision = CompactionDecision {
-                    below: *below,
-                    horizon: *horizon,
-                    next_horizon: *next_horizon,
-                    since_ms: *since_ms,
-                };
-                let next_offset = partition.next_offset();
-                partition.compaction_mut().decision.advance(decision, next_offset);
-                Applied::Done
+            SlotCommand::LogStart { partition, offset } => {
+                self.change_partition(*partition, |state| state.truncate_below(*offset))
             }
-            SlotCommand::Consume { .. } => unreachable!("handled by `apply`"),
+            SlotCommand::Compact { partition, decision } => self.change_partition(*partition, |state| {
+                let next_offset = state.next_offset();
+                state.compaction_mut().decision.advance(*decision, next_offset);
+            }),
+            SlotCommand::Consume { .. } | SlotCommand::Publish { .. } | SlotCommand::Transaction(_) => {
+                unreachable!("handled by `apply`")
+            }
             SlotCommand::RegisterPublisher { name, id, previous } => {
                 self.register_publisher(name, *id, *previous)
             }
@@ -169,7 +177,7 @@ impl SlotStateMachine {
         }
     }
 
-    /// Upper bound of the encoded state that clients have created: open partitions, registrations and the progress of
+    /// Upper bound of the encoded state that clients have created: open partitions, registrations, transactions and the progress of
     /// consumer groups. Limited by [`crate::Config::slot_state_bytes_max`].
     #[must_use]
     pub fn state_bytes(&self) -> usize {
@@ -183,8 +191,12 @@ impl SlotStateMachine {
         let added = |bytes, is_new| if is_new { (bytes, 0) } else { (0, 0) };
         let removed = |bytes, exists| if exists { (0, bytes) } else { (0, 0) };
         match command {
-            SlotCommand::Publish { .. }
-            | SlotCommand::LogStart { .. }
+            SlotCommand::Publish { partition, mark, .. } => match mark.as_deref() {
+                Some(TransactionMark::Begin(head)) => (self.opening_bytes(*partition, head), 0),
+                _ => (0, 0),
+            },
+            SlotCommand::Transaction(command) => (self.transaction_bytes(command), 0),
+            SlotCommand::LogStart { .. }
             | SlotCommand::ChangeTime(_)
             | SlotCommand::Compact { .. } => (0, 0),
             SlotCommand::Open { partition, .. } => {
@@ -212,7 +224,7 @@ impl SlotStateMachine {
         let registrations: usize =
             self.publishers.keys().map(|name| REGISTRATION_BYTES + name.as_str().len()).sum();
         let partitions: usize = self.partitions.values().map(PartitionState::state_bytes).sum();
-        self.state_bytes = registrations + partitions;
+        self.state_bytes = registrations + partitions + self.transactional_ids.state_bytes(|_| true);
     }
 
     fn publish(
@@ -221,7 +233,7 @@ impl SlotStateMachine {
         id: PartitionId,
         base_offset: u64,
         timestamp_ms: u64,
-        batch: &bytes::Bytes,
+        (batch, mark): (&bytes::Bytes, Option<&TransactionMark>),
     ) -> Applied {
         self.expire_producers(timestamp_ms);
         let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
@@ -233,9 +245,18 @@ impl SlotStateMachine {
         assert!(timestamp_ms >= self.timestamp_ms, "timestamps decrease");
         self.timestamp_ms = timestamp_ms;
         let before = partition.producers().len();
-        partition.push(&batch, timestamp_ms, index);
+        let bytes = mark.map(|_| partition.state_bytes());
+        partition.push_marked(&batch, timestamp_ms, index, mark);
         self.producers += partition.producers().len() - before;
+        if let Some(before) = bytes {
+            self.state_bytes = self.state_bytes + partition.state_bytes() - before;
+        }
         Applied::Done
+    }
+
+    #[must_use]
+    pub fn transactional_ids(&self) -> &TransactionalIds {
+        &self.transactional_ids
     }
 
     #[must_use]
@@ -313,7 +334,7 @@ impl SlotStateMachine {
         for (id, partition) in &mut self.partitions {
             let (local, marks) = chunks(*id, partition);
             partition.set_chunks(local);
-            partition.compaction_mut().marks = marks;
+            partition.set_marks(marks);
         }
     }
 

@@ -27,6 +27,7 @@ mod publish;
 mod publishers;
 mod pull;
 mod topics;
+mod transactions;
 
 pub use groups::{CreatedGroup, LeasedBatch};
 pub use publish::Published;

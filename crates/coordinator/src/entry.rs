@@ -111,9 +111,25 @@ pub(crate) struct GroupEntry {
     pub classic: Option<StoredGeneration>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commits: Vec<(TopicId, u16, Commit)>,
+    /// Whether `commits` are those of a snapshot. They replace none: a transaction may have committed since the snapshot was made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_snapshot: bool,
     /// When the group was first seen without members after its last use, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unused_since_ms: Option<u64>,
+}
+
+/// The messages that commit offsets. A transaction appends them to the partition of the group.
+#[must_use]
+pub fn commit_records(id: &GroupId, commits: Vec<(TopicId, u16, Commit)>) -> Vec<Record> {
+    GroupEntry { commits, ..GroupEntry::default() }.into_records(id).collect()
+}
+
+/// The partitions in which one of [`commit_records`] commits an offset of this group.
+#[must_use]
+pub fn committed_partitions(id: &GroupId, record: &Record) -> Vec<(TopicId, u16)> {
+    let entry = GroupEntry::from_record(record).ok().filter(|(group, _)| group == id);
+    entry.into_iter().flat_map(|(_, entry)| entry.commits).map(|(topic, partition, _)| (topic, partition)).collect()
 }
 
 impl GroupEntry {
@@ -149,7 +165,7 @@ impl GroupEntry {
         parts.extend(members.into_iter().map(|member| Self { members: [member].into(), ..Self::default() }));
         parts.push(Self { generation, classic, ..Self::default() });
         let commits = commits.chunks(ENTRY_COMMITS_MAX);
-        parts.extend(commits.map(|commits| Self { commits: commits.to_vec(), ..Self::default() }));
+        parts.extend(commits.map(|commits| Self { commits: commits.to_vec(), is_snapshot: self.is_snapshot, ..Self::default() }));
         parts.push(Self { unused_since_ms, ..Self::default() });
         parts.retain(|part| *part != Self::default());
         parts
@@ -196,7 +212,8 @@ impl StoredGroup {
         self.unused_since_ms = entry.unused_since_ms.or(self.unused_since_ms);
         for (topic, partition, commit) in entry.commits {
             let old = self.commits.get(&(topic, partition));
-            if old.is_none_or(|old| old.order.0 != commit.order.0 || old.order.1 <= commit.order.1) {
+            let is_later = |old: &Commit| old.order.0 != commit.order.0 || old.order.1 <= commit.order.1;
+            if old.is_none_or(|old| !entry.is_snapshot && is_later(old)) {
                 self.bytes -= old.map_or(0, |old| COMMIT_BYTES + old.metadata.len());
                 self.bytes += COMMIT_BYTES + commit.metadata.len();
                 self.commits.insert((topic, partition), commit);
@@ -241,6 +258,7 @@ impl StoredGroup {
             generation: Some(self.generation),
             classic: self.classic.clone(),
             commits: if has_offsets { self.offsets(None) } else { Vec::new() },
+            is_snapshot: true,
             unused_since_ms: self.unused_since_ms,
             ..GroupEntry::default()
         }
@@ -318,6 +336,26 @@ mod tests {
             let commits = vec![(TOPIC, 0, Commit { offset, order, ..Commit::default() })];
             group.apply(GroupEntry { commits, ..GroupEntry::default() });
             assert_eq!(group.commits[&(TOPIC, 0)].offset, expected);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_replaces_no_commit_of_a_transaction_that_has_overtaken_it() {
+        let id = GroupId::parse("copier");
+        let apply = |group: &mut StoredGroup, records: &[Record]| {
+            records.iter().for_each(|record| group.apply(GroupEntry::from_record(record).unwrap().1));
+        };
+        let mut group = StoredGroup::default();
+        group.apply(commit(7));
+        let snapshot: Vec<_> = group.snapshot().into_records(&id).collect();
+        let transaction = commit_records(&id, commit(8).commits);
+        assert_eq!(committed_partitions(&id, &transaction[0]), [(TOPIC, 0)]);
+        assert_eq!(committed_partitions(&GroupId::parse("other"), &transaction[0]), []);
+        // The second one has read the log after its beginning was deleted.
+        for mut group in [group, StoredGroup::default()] {
+            apply(&mut group, &transaction);
+            apply(&mut group, &snapshot);
+            assert_eq!(group.commits[&(TOPIC, 0)].offset, 8);
         }
     }
 

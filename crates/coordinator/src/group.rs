@@ -145,6 +145,13 @@ impl CoordinatedGroup {
                 entry.commits = commits;
                 Ok(GroupResponse::Done)
             }
+            GroupRequest::CheckCommit(commits) => {
+                // Before KIP-447, producers do not name the consumer.
+                if member.generation.is_some() || !member.id.is_empty() {
+                    self.check_committer(context, &commits)?;
+                }
+                self.check_growth(context, &commits).map(|()| GroupResponse::Done)
+            }
             GroupRequest::DeleteOffsets(_) | GroupRequest::DeleteTopic(_) | GroupRequest::Delete
                 if !self.exists() =>
             {
@@ -344,16 +351,21 @@ impl CoordinatedGroup {
         commits: &[(TopicId, u16, Commit)],
     ) -> Result<(), GroupError> {
         if self.members_count() > 0 || context.member.generation.is_some() {
-            let checked =
-                self.check_member(context, commits.iter().map(|(topic, partition, _)| (*topic, *partition)));
-            if !failpoints::is_enabled(Failpoint::OffsetOfOldGeneration) {
-                checked?;
-            }
+            self.check_committer(context, commits)?;
         }
         // While members join, they still commit what they have done.
         if matches!(&self.members, Members::Classic(group) if group.phase == ClassicPhase::Syncing) {
             return Err(GroupError::Rebalancing);
         }
+        self.check_growth(context, commits)
+    }
+
+    fn check_committer(&mut self, context: &GroupContext<'_>, commits: &[(TopicId, u16, Commit)]) -> Result<(), GroupError> {
+        let checked = self.check_member(context, commits.iter().map(|(topic, partition, _)| (*topic, *partition)));
+        if failpoints::is_enabled(Failpoint::OffsetOfOldGeneration) { Ok(()) } else { checked }
+    }
+
+    fn check_growth(&self, context: &GroupContext<'_>, commits: &[(TopicId, u16, Commit)]) -> Result<(), GroupError> {
         let (new, existing) = self.stored.growth(commits);
         let Headroom { for_new, for_existing } = context.headroom;
         if new > for_new || existing > for_existing { Err(GroupError::MemoryFull) } else { Ok(()) }

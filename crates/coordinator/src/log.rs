@@ -131,6 +131,7 @@ impl GroupLog {
                 wait_ms: 0,
                 replica: None,
                 leader: true,
+                isolation: Default::default(),
             }),
             Some(_) => Request::DeleteRecords { topic, partition, before: self.delete_before.take()? },
         };

@@ -73,6 +73,8 @@ pub enum GroupRequest {
     List {
         has_partitions: bool,
     },
+    /// Checks that a transaction of the sender may commit these offsets. It changes nothing.
+    CheckCommit(Vec<(TopicId, u16, Commit)>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,7 +136,7 @@ impl GroupCall {
     pub fn encode(&self, topic: TopicRef, partition: u16) -> Request {
         let is_read = matches!(
             self.request,
-            GroupRequest::Offsets(_) | GroupRequest::Describe | GroupRequest::List { .. }
+            GroupRequest::Offsets(_) | GroupRequest::Describe | GroupRequest::List { .. } | GroupRequest::CheckCommit(_)
         );
         Request::Coordinate { topic, partition, is_read, body: encode(self) }
     }

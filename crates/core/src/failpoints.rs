@@ -97,11 +97,35 @@ pub enum Failpoint {
     HoleNotCut,
     /// A consumer group that skips a hole also skips the record after it.
     SkipPassesRecord,
+    /// Readers of committed records do not stop at an open transaction.
+    OpenRecordsRead,
+    /// A compaction goes beyond the oldest open transaction.
+    OpenRecordsCompacted,
+    /// The records of an aborted transaction replace others in a compaction.
+    AbortedKeysMapped,
+    /// Snapshots omit the aborted transactions.
+    NoAbortedInSnapshots,
+    /// A replica keeps its records for a snapshot that has forgotten aborted transactions in them.
+    UnclearedRecordsKept,
+    /// A coordinator forgets a transaction before its participants have the outcome.
+    CompleteBeforeMarkers,
+    /// A new coordinator does not deliver the outcomes of its predecessor.
+    EndingNotResumed,
+    /// A late outcome ends the next transaction of its ID.
+    EndIgnoresSerial,
+    /// A participant without the transaction acknowledges its outcome without confirming that it still leads.
+    EndUnconfirmed,
+    /// A batch can begin a transaction in a partition that already has its outcome.
+    GrantSurvivesEnd,
+    /// The producer of a transaction that has timed out is not fenced.
+    TimeoutKeepsEpoch,
+    /// A repeated end of a transaction is refused after the epoch has changed.
+    PreviousProducerForgotten,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 57] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -147,6 +171,18 @@ impl Failpoint {
         Self::TombstoneWaitNotRestarted,
         Self::HoleNotCut,
         Self::SkipPassesRecord,
+        Self::OpenRecordsRead,
+        Self::OpenRecordsCompacted,
+        Self::AbortedKeysMapped,
+        Self::NoAbortedInSnapshots,
+        Self::UnclearedRecordsKept,
+        Self::CompleteBeforeMarkers,
+        Self::EndingNotResumed,
+        Self::EndIgnoresSerial,
+        Self::EndUnconfirmed,
+        Self::GrantSurvivesEnd,
+        Self::TimeoutKeepsEpoch,
+        Self::PreviousProducerForgotten,
     ];
 }
 

@@ -33,6 +33,8 @@ pub const KAFKA_COORDINATOR: u32 = 3;
 pub const USAGE_REPORTS: u32 = 3;
 /// Compaction by key: batches with holes, its commands, requests and state, and the partitioners of topics.
 pub const COMPACTION: u32 = 3;
+/// Transactions: their commands, requests and state, and markers in partitions.
+pub const TRANSACTIONS: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -59,6 +59,13 @@ impl InjectedBug {
         )
     }
 
+    /// Whether the bug only shows with transactions.
+    #[must_use]
+    pub fn needs_transactions(self) -> bool {
+        use Failpoint as F;
+        matches!(self.failpoint(), Some(F::OpenRecordsRead | F::OpenRecordsCompacted | F::AbortedKeysMapped | F::NoAbortedInSnapshots | F::UnclearedRecordsKept | F::CompleteBeforeMarkers | F::EndingNotResumed | F::EndIgnoresSerial | F::EndUnconfirmed | F::GrantSurvivesEnd | F::TimeoutKeepsEpoch | F::PreviousProducerForgotten))
+    }
+
     /// All bugs.
     #[must_use]
     pub fn all() -> Vec<Self> {

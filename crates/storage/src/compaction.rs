@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::sync::PoisonError;
 
 use hcube_broker::compaction::{CompactionStep, StepResult};
-use hcube_broker::slot::{Chunk, ChunkLocation};
+use hcube_broker::slot::{AbortedBatches, Chunk, ChunkLocation};
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::key::KeyHasher;
 use hcube_core::record::kafka::NO_TIMESTAMP;
 use hcube_core::record::{Batch, greatest_timestamp_ms};
@@ -34,12 +35,19 @@ struct Filter<'f> {
     mapped: &'f Mapped,
     hasher: KeyHasher,
     horizon: u64,
+    aborted: &'f AbortedBatches,
 }
 
 impl Filter<'_> {
     /// The deltas of the records that stay, or `None` if all do.
     fn survivors(&self, row: &Row, batch: &Batch) -> io::Result<Option<Vec<u32>>> {
         let mut deltas = Vec::new();
+        if self.aborted.contains(batch.producer().id, row.end_offset()) {
+            return Ok(Some(deltas));
+        }
+        if self.mapped.offsets.is_empty() && row.base_offset >= self.horizon {
+            return Ok(None);
+        }
         let visited = batch.each_key(|delta, record| {
             let offset = row.base_offset + u64::from(delta);
             let is_removed = record.key.is_some_and(|key| {
@@ -117,7 +125,7 @@ impl<D: Disk> Storage<D> {
             }
             (None, mapped) => mapped.ok_or("the map of the keys is gone")?,
         };
-        let filter = Filter { mapped: &mapped, hasher: self.hasher, horizon: step.horizon };
+        let filter = Filter { mapped: &mapped, hasher: self.hasher, horizon: step.horizon, aborted: &step.aborted };
         let result = self.rewrite(step, &filter, &mut throttle).map_err(|error| error.to_string())?;
         *kept = result.continues_at.map(|_| mapped);
         Ok(result)
@@ -144,6 +152,11 @@ impl<D: Disk> Storage<D> {
                     break;
                 }
                 proceed(throttle(0))?;
+                if step.aborted.contains(batch.producer().id, row.end_offset())
+                    && !failpoints::is_enabled(Failpoint::AbortedKeysMapped)
+                {
+                    continue;
+                }
                 let visited = batch.each_key(|delta, record| {
                     let offset = row.base_offset + u64::from(delta);
                     match record.key {
@@ -179,7 +192,7 @@ impl<D: Disk> Storage<D> {
         let end = if mapped.is_empty() { step.horizon } else { mapped.end };
         let mut result = StepResult { mapped_end: mapped.end, ..StepResult::default() };
         let (mut writer, mut written) = (None, 0);
-        for (chunk, file) in step.chunks.iter().take_while(|(chunk, _)| chunk.first < end) {
+        for (chunk, file) in step.chunks.iter().filter(|(chunk, _)| chunk.first < end || step.aborted.overlaps(&(chunk.first..chunk.end))) {
             if written >= step.bytes_max {
                 result.continues_at = Some(chunk.first);
                 break;

@@ -111,7 +111,7 @@ impl<D: Disk> Storage<D> {
     /// [`ReadError::Gone`] if batches were moved or deleted since the plan was made, [`ReadError::Failed`] if they are
     /// damaged.
     pub fn read(&self, plan: &ReadPlan) -> Result<Vec<StoredBatch>, ReadError> {
-        let mut result = ReadResult { plan, batches: Vec::new(), bytes: 0, records: 0, next: None };
+        let mut result = ReadResult { plan, batches: Vec::new(), bytes: 0, records: 0, next: None, last_hole: None };
         for source in &plan.sources {
             let has_more = match source {
                 BatchSource::Memory(batch) => result.push(batch.clone())?,
@@ -133,7 +133,7 @@ impl<D: Disk> Storage<D> {
                 break;
             }
         }
-        Ok(result.batches)
+        Ok(result.finish())
     }
 
     /// Reads log entries for a follower. Returns `None` if one of them cannot be read.
@@ -381,9 +381,22 @@ struct ReadResult<'p> {
     records: u64,
     /// The offset after the last batch; `None` before the first one.
     next: Option<u64>,
+    /// The first offset and the timestamp of the holes after the last record.
+    last_hole: Option<(u64, u64)>,
 }
 
 impl ReadResult<'_> {
+    fn finish(mut self) -> Vec<StoredBatch> {
+        let filter = &self.plan.filter;
+        if let Some((base_offset, timestamp_ms)) = self.last_hole.filter(|_| filter.reports_last_hole) {
+            let end = self.next.into_iter().chain(filter.end).min().unwrap_or_default();
+            if let span @ 1.. = u32::try_from(end.saturating_sub(base_offset)).unwrap_or(u32::MAX) {
+                self.batches.push(StoredBatch { base_offset, timestamp_ms, batch: Batch::hole(span).bytes().clone() });
+            }
+        }
+        self.batches
+    }
+
     /// Whether a batch with this timestamp is too old. Only the first ones are: after a correction of the slot's time, later
     /// batches may have earlier timestamps.
     fn skips(&self, timestamp_ms: u64) -> bool {
@@ -397,7 +410,8 @@ impl ReadResult<'_> {
             return Ok(true);
         }
         let bytes = self.bytes + batch.batch.len() as u64;
-        if !self.batches.is_empty() && bytes > self.plan.max_bytes {
+        let is_beyond = self.plan.filter.end.is_some_and(|end| base_offset >= end);
+        if is_beyond || (!self.batches.is_empty() && bytes > self.plan.max_bytes) {
             return Ok(false);
         }
         let parsed = check_batch(&batch.batch, self.plan.partition, base_offset)?;
@@ -414,9 +428,11 @@ impl ReadResult<'_> {
         } else {
             u64::from(parsed.records_count()).saturating_sub(skipped)
         };
-        if records == 0 && parsed.is_sparse() {
+        if (records == 0 && parsed.is_sparse()) || self.plan.filter.aborted.contains(parsed.producer().id, end) {
+            self.last_hole.get_or_insert((base_offset.max(self.plan.from), timestamp_ms));
             return Ok(true);
         }
+        self.last_hole = None;
         self.records += records;
         self.bytes = bytes;
         if base_offset < self.plan.log_start {

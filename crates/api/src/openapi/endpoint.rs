@@ -81,6 +81,10 @@ pub enum Operation {
     GetKey,
     /// `DELETE /v1/topics/{topic}/keys/{key}`
     DeleteKey,
+    /// `POST /v1/publish`
+    PublishAtomically,
+    /// `GET /v1/transactions`
+    ListTransactions,
     /// `GET /v1/cluster`
     DescribeCluster,
     /// `GET /v1/cluster/route/{topic}`

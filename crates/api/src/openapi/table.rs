@@ -31,6 +31,7 @@ pub fn endpoints() -> Vec<Endpoint> {
         ("messages", messages::rows()),
         ("publishers", publishers()),
         ("keys", keys::rows()),
+        ("transactions", transactions::rows()),
         ("groups", groups::rows()),
         ("kafka groups", kafka_groups::rows()),
         ("cluster", cluster()),

@@ -19,6 +19,8 @@ pub enum CompactionMode {
     Off,
     /// An earlier version has accepted `cleanup.policy=compact`, and kept all messages. Setting the policy again starts the compaction.
     Requested,
+    /// They never were, but the topic has had transactions, so some offsets may have no message.
+    Never,
 }
 
 /// The compaction of a topic.
@@ -27,7 +29,7 @@ pub enum CompactionMode {
 pub struct TopicCompaction {
     /// Whether it runs.
     pub mode: CompactionMode,
-    /// Each partition in order; null if its leader did not respond. Empty if the topic was never compacted, and in lists without offsets.
+    /// Each partition in order; null if its leader did not respond. Empty if the topic has never had holes, and in lists without offsets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<Option<PartitionCompaction>>,
 }
@@ -36,7 +38,7 @@ pub struct TopicCompaction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PartitionCompaction {
-    /// Number of stored messages, with tombstones. It is lower than the number of offsets.
+    /// Number of stored messages, with tombstones, and without those of open and aborted transactions. It is lower than the number of offsets.
     pub messages: u64,
     /// Below this offset, each key has one message at most.
     pub compacted: u64,
@@ -70,7 +72,7 @@ pub struct TopicOverview {
     /// The topics.
     #[serde(flatten)]
     pub list: TopicList,
-    /// Those of them that are compacted, were, or have asked for it.
+    /// Those of them that are compacted, were, have asked for it, or have had transactions.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, TopicCompaction>")]
     pub compaction: BTreeMap<Name, TopicCompaction>,

@@ -12,6 +12,7 @@ use crate::proposals::Proposals;
 use crate::request::{Answer, Error, StoredBatch, TopicInfo};
 use crate::slot::{Applied, SlotStateMachine};
 use crate::start::StartError;
+use crate::transaction::TransactionMark;
 
 impl Peer {
     /// Applies the entries to the shard's state, then completes the calls and reads that wait for them.
@@ -89,7 +90,7 @@ impl Peer {
         let applied = replica.slot.apply(entry.index, &command);
         replica.proposals.applied(entry.index);
         match (&command, &applied) {
-            (SlotCommand::Publish { partition, base_offset, timestamp_ms, batch }, _) => {
+            (SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, mark }, _) => {
                 replica.proposals.batch_applied(*partition, *base_offset);
                 self.batch_committed(*partition, || StoredBatch {
                     base_offset: *base_offset,
@@ -98,7 +99,12 @@ impl Peer {
                 });
                 self.wake_polls(*partition);
                 self.wake_groups(shard, *partition);
+                if matches!(mark.as_deref(), Some(TransactionMark::End { .. })) {
+                    // A batch of the next transaction may wait for it.
+                    self.retry_parked(Some(shard));
+                }
             }
+            (SlotCommand::Transaction(command), _) => self.transaction_applied(shard, command),
             (SlotCommand::Open { partition, version }, Applied::Done) => {
                 self.partition_opened(shard, partition.0, *version);
             }
@@ -126,6 +132,7 @@ impl Peer {
             Applied::NotOpen => Err(Error::UnknownTopic),
             Applied::Publisher(publisher) => Ok(Answer::Publisher(publisher)),
             Applied::Fenced { epoch } => Err(Error::Fenced { epoch }),
+            Applied::Transaction(result) => Ok(Answer::Transaction(result?)),
             Applied::Done => Ok(Answer::Done),
         }
     }
@@ -144,7 +151,9 @@ impl Peer {
         for PendingCommit { term, call, answer } in due.into_values().flatten() {
             if term == entry.term {
                 let result = result.clone().map(|found| answer.unwrap_or(found));
-                self.finish(call, result);
+                if let Some(result) = self.delay_transaction_answer(shard, call, result) {
+                    self.finish(call, result);
+                }
             } else {
                 // Another leader has discarded the call's entry, so a retry is safe.
                 self.park(call);
@@ -179,6 +188,7 @@ impl Peer {
         replica.state_id = state_id;
         self.flushes.delete_when_durable(dead);
         self.drop_group_queues(shard, None);
+        self.drop_transaction_work(shard);
         let polled: Vec<_> = self.polls.keys().copied().collect();
         for partition in polled {
             self.wake_polls(partition);
@@ -200,6 +210,7 @@ impl Peer {
         }
         if changed {
             self.drop_group_queues(shard, None);
+            self.drop_transaction_work(shard);
             self.update_coordinated();
         }
         if !role.leads {
@@ -222,6 +233,7 @@ impl Peer {
         self.close_deleted(shard);
         self.end_tombstone_waits(shard);
         self.start_group_timers(shard);
+        self.resume_transactions(shard);
         self.update_coordinated();
         self.retry_parked(Some(shard));
     }

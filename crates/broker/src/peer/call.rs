@@ -70,6 +70,7 @@ impl Peer {
             Origin::Snapshot(shard) => self.records_fetched(shard, &call.request, result),
             // `membership` repeats the report until the metadata shows the change.
             Origin::Report(_) => {}
+            Origin::Errand(number) => self.errand_done(number, result),
             Origin::Coordinator(epoch) => {
                 self.actions.push(Action::Coordinator(CoordinatorInput::Reply { epoch, result }));
             }

@@ -27,6 +27,8 @@ pub(super) enum Origin {
     Report(ShardId),
     /// The coordinator of this peer.
     Coordinator(CoordinatorEpoch),
+    /// This peer, for a transaction in a slot that it leads. See [`super::errands`].
+    Errand(u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,7 @@ pub(super) struct PollParams {
     pub partition: PartitionId,
     pub max_records: u32,
     pub max_bytes: u32,
+    pub isolation: crate::transaction::Isolation,
 }
 
 /// A request in progress.

@@ -51,6 +51,7 @@ struct RecentResponse {
     batches: Vec<StoredBatch>,
     high_watermark: u64,
     log_start: u64,
+    ends: Option<crate::transaction::IsolatedEnds>,
     /// The path of the request, from the next peer to the one that handled it.
     onward: Vec<Vertex>,
 }
@@ -117,6 +118,7 @@ impl RecentResponse {
             batches: self.batches[first..].to_vec(),
             high_watermark: self.high_watermark,
             log_start: self.log_start,
+            ends: self.ends,
         }
     }
 }
@@ -138,6 +140,7 @@ impl Peer {
             partition: (pull.topic.id, pull.partition),
             max_records: pull.max_records,
             max_bytes: pull.max_bytes,
+            isolation: pull.isolation,
         };
         self.links.contains_key(&via).then_some((PollKey { target, params, from }, via))
     }
@@ -170,7 +173,7 @@ impl Peer {
     /// Gives the response of a forwarded poll to all polls that wait for it, and keeps it for late polls.
     pub(super) fn complete_poll(&mut self, id: CallId, result: &Result<Answer, Error>, path: &[Vertex]) {
         let Some(call) = self.calls.get_mut(id) else { return };
-        let Ok(Answer::Pulled { batches, high_watermark, log_start, .. }) = result else { return };
+        let Ok(Answer::Pulled { batches, high_watermark, log_start, ends, .. }) = result else { return };
         // After an empty response the other polls continue to wait: their time may not be up yet.
         let (Some(key), Some(last)) = (call.poll, batches.last()) else { return };
         call.poll = None;
@@ -188,6 +191,7 @@ impl Peer {
             batches: batches.clone(),
             high_watermark: *high_watermark,
             log_start: *log_start,
+            ends: *ends,
             onward,
         };
         for id in &waiting {

@@ -14,7 +14,7 @@ use super::replica::SlotReplica;
 use crate::Action;
 use crate::command::{PartitionId, SlotCommand};
 use crate::compaction::{CompactionStep, StepResult};
-use crate::slot::{Chunk, ChunkLocation, CompactionDecision, CompactionMarks, DecisionTime, PartitionState};
+use crate::slot::{AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, DecisionTime, PartitionState};
 
 /// A leader keeps all tombstones for this many ticks after it has sent records to a replica, which would have to start again.
 const HOLD_TICKS: u64 = 40;
@@ -56,6 +56,9 @@ struct Pass {
     dirty: std::ops::Range<u64>,
     is_mapped: bool,
     horizon: u64,
+    /// The aborted batches below `clear_below` that this replica still has.
+    aborted: AbortedBatches,
+    clear_below: u64,
     /// Chunks below this offset are done.
     next: u64,
     /// The file of the step in progress.
@@ -88,13 +91,15 @@ impl Pass {
         if failpoints::is_enabled(Failpoint::TombstonesDroppedEarly) {
             horizon = decision.below.saturating_sub(1);
         }
-        let next = if dirty.is_empty() { marks.purged } else { 0 };
-        Self { key, state_id, dirty, is_mapped: false, horizon, next, file: None }
+        let clear_below = decision.clear_below;
+        let aborted = state.aborted().map(|list| list.within(&(marks.cleared..clear_below))).unwrap_or_default();
+        let next = if dirty.is_empty() && aborted.end() == 0 { marks.purged } else { 0 };
+        Self { key, state_id, dirty, is_mapped: false, horizon, aborted, clear_below, next, file: None }
     }
 
     /// No record from this offset on is removed or mapped.
     fn end(&self) -> u64 {
-        if self.dirty.is_empty() { self.horizon } else { self.dirty.end }
+        self.aborted.end().max(if self.dirty.is_empty() { self.horizon } else { self.dirty.end })
     }
 
     /// The marks after a step.
@@ -105,6 +110,7 @@ impl Pass {
                 compacted: before.compacted.max(self.dirty.end),
                 dropped,
                 purged: before.purged.max(self.horizon),
+                cleared: before.cleared.max(self.clear_below),
             }
         } else {
             CompactionMarks { compacted: before.compacted.max(self.dirty.start), dropped, ..before }
@@ -137,11 +143,6 @@ impl SlotReplica {
     }
 }
 
-fn compact(partition: PartitionId, decision: CompactionDecision) -> SlotCommand {
-    let CompactionDecision { below, horizon, next_horizon, since_ms } = decision;
-    SlotCommand::Compact { partition, below, horizon, next_horizon, since_ms }
-}
-
 impl Peer {
     /// Ends the wait of tombstones whose values a new leader still has. Reads of those values wait for it.
     pub(super) fn end_tombstone_waits(&mut self, shard: ShardId) {
@@ -149,7 +150,8 @@ impl Peer {
         let commands = partitions.filter(|(_, state)| state.has_values_of_waiting_tombstones()).map(
             |(partition, state)| {
                 let decision = state.compaction().decision;
-                compact(partition, CompactionDecision { next_horizon: decision.horizon, ..decision })
+                let decision = CompactionDecision { next_horizon: decision.horizon, ..decision };
+                SlotCommand::Compact { partition, decision }
             },
         );
         for command in commands.collect::<Vec<_>>() {
@@ -158,20 +160,21 @@ impl Peer {
         }
     }
 
-    /// Proposes how far to compact the partitions of a slot that this peer leads.
-    pub(super) fn decide_compactions(&mut self, shard: ShardId, time: DecisionTime) {
+    /// Proposes how far to compact the partitions of a slot that this peer leads. Without a time, it only clears aborted records.
+    pub(super) fn decide_compactions(&mut self, shard: ShardId, time: Option<DecisionTime>) {
         let Some(replica) = self.slots.get(&shard).filter(|_| self.meta.feature_level >= feature::COMPACTION)
         else {
             return;
         };
         let holds_horizon = replica.records_sent_tick.is_some_and(|tick| self.ticks < tick + HOLD_TICKS);
+        let is_crowded = replica.slot.aborted_count() > self.config.aborted_max;
         let decide = |(partition, state): (PartitionId, &PartitionState)| {
-            let rules = self
-                .meta
-                .may_have_holes(partition.0)
-                .then(|| CompactionRules::of(self.meta.annotations(partition.0)))??;
-            let decision = state.decide_compaction(&rules, time, holds_horizon);
-            (decision != state.compaction().decision).then(|| compact(partition, decision))
+            let rules = self.meta.may_have_holes(partition.0).then(|| CompactionRules::of(self.meta.annotations(partition.0)));
+            let before = state.compaction().decision;
+            let by_key = rules.flatten().zip(time);
+            let mut decision = by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));
+            decision.clear_below = decision.clear_below.max(state.decide_clearing(is_crowded));
+            (decision != before).then_some(SlotCommand::Compact { partition, decision })
         };
         for command in replica.slot.partitions().filter_map(decide).collect::<Vec<_>>() {
             // If the proposal is dropped, the next run or the next leader decides again.
@@ -220,6 +223,7 @@ impl Peer {
                         partition,
                         dirty,
                         horizon: pass.horizon,
+                        aborted: pass.aborted.clone(),
                         chunks,
                         file,
                         bytes_max,
@@ -265,13 +269,14 @@ impl Peer {
         let (shard, file) = (pass.key.0, pass.file.take());
         // Merges that the step has delayed.
         self.flushes.records_deleted(shard);
+        let key = pass.key;
         let is_installed = match result {
             _ if !self.is_current(&pass) => false,
             Ok(result) => self.install_step(pass, &result),
             Err(_) => {
                 self.compactions.counts.failures += 1;
                 let retry_tick = self.ticks + RETRY_RUNS * self.config.retention_ticks;
-                self.compactions.due.entry(pass.key).and_modify(|due| due.retry_tick = retry_tick);
+                self.compactions.due.entry(key).and_modify(|due| due.retry_tick = retry_tick);
                 false
             }
         };

@@ -170,8 +170,11 @@ impl Peer {
             (Origin::Coordinator(_), request) if is_local(request) && !self.is_ready_leader(shard) => {
                 Err(Error::NotLeader(None).into())
             }
-            // Its client may have given up, and committed later offsets through another peer. A sender that still waits repeats it.
-            (_, Request::Coordinate { is_read: false, .. })
+            // Its client may have given up, and gone on through another peer. A sender that still waits repeats it.
+            (
+                Origin::Client(_) | Origin::Peer(..),
+                Request::Coordinate { is_read: false, .. } | Request::Transact { .. },
+            )
                 if self.now.mono_ms < self.coordinated.backlog_until_ms =>
             {
                 Err(if call.is_forwarded() { Error::NotLeader(None) } else { Error::Overloaded }.into())
@@ -189,7 +192,16 @@ impl Peer {
     /// Limits the time that a forwarded request waits for a coordinator, or for the name of one.
     pub(super) fn limit_attempt(&mut self, id: CallId) {
         let Some(call) = self.calls.get(id).filter(|call| !call.is_forwarded()) else { return };
-        if matches!(call.request, Request::Coordinate { .. } | Request::Describe { .. }) {
+        let is_limited = match call.request {
+            Request::Transact { .. } => call.request.properties().retry_safe,
+            Request::Coordinate { .. }
+            | Request::Describe { .. }
+            | Request::QueryTransaction { .. }
+            | Request::EndTransaction(_)
+            | Request::OpenTransactions { .. } => true,
+            _ => false,
+        };
+        if is_limited {
             let wake_ms = if call.tries <= SHORT_ATTEMPTS { self.now.mono_ms + ATTEMPT_MS } else { u64::MAX };
             self.calls.wake_at(id, wake_ms);
         }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use hcube_consensus::{ProposeError, Proposed};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::limits;
 use hcube_core::meta::{MetaCommand, Topic};
@@ -47,12 +48,17 @@ pub(super) enum LeaderStep {
     Consume(GroupKey),
     /// Pass the request to the coordinator.
     Coordinate,
+    /// Ask the coordinator of the batch's transaction, then decide again.
+    Join,
 }
 
 impl Peer {
     /// Serves a call on this peer.
     pub(super) fn serve(&mut self, id: CallId, shard: ShardId) {
         let Some(call) = self.calls.get(id) else { return };
+        if let Request::EndTransaction(end) = &call.request {
+            self.participation.revoke(shard, end);
+        }
         match call.request.properties().route {
             Route::Node(_) => self.serve_on_node(id, shard),
             Route::AnyReplica => self.pull(id, shard),
@@ -124,6 +130,18 @@ impl Peer {
             Request::Publish { topic, partition, batch } => {
                 self.ordered_publish_step(shard, call, topic, *partition, batch)
             }
+            // The sender knows that all peers can read it. This one does not yet.
+            Request::Transact { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_)
+                if self.meta.feature_level < feature::TRANSACTIONS =>
+            {
+                Err(Blocked::Park)
+            }
+            Request::PublishInTransaction(publish) if publish.is_held => self.hold_step(shard, publish),
+            Request::PublishInTransaction(publish) => {
+                self.ordered_publish_step(shard, call, &publish.topic, publish.partition, &publish.batch)
+            }
+            Request::Transact { id, change } => self.transact_step(shard, id, change),
+            Request::EndTransaction(end) => self.end_step(shard, call, end),
             Request::Pull(_) => Ok(LeaderStep::Pull),
             Request::Consume(request) => self.consume_step(shard, request),
             Request::Coordinate { topic, partition, is_read, .. } => {
@@ -153,6 +171,9 @@ impl Peer {
             | Request::OpenRuns { .. }
             | Request::TimeIndex { .. }
             | Request::DescribeCompaction { .. }
+            | Request::QueryTransaction { .. }
+            | Request::ListTransactions { .. }
+            | Request::OpenTransactions { .. }
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
             | Request::AlterTopic { .. }
@@ -220,6 +241,7 @@ impl Peer {
             LeaderStep::Pull => return self.pull(id, shard),
             LeaderStep::Consume(key) => return self.consume(id, key),
             LeaderStep::Coordinate => return self.coordinate(id),
+            LeaderStep::Join => return self.join_transaction(id, shard),
             LeaderStep::First(command) => match self.propose_command(shard, &command, None) {
                 Ok(_) => return self.serve(id, shard),
                 Err(error) => (Err(error), None),
@@ -299,7 +321,7 @@ impl Peer {
         }
         match &call.request {
             Request::Pull(_) => self.pull(id, shard),
-            Request::Publish { .. } => self.retry_now(id),
+            Request::Publish { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_) => self.retry_now(id),
             Request::Coordinate { .. } => self.coordinate(id),
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
@@ -348,6 +370,16 @@ impl Peer {
                     |id| slot.and_then(|slot| slot.partition(id)).map_or(0..0, PartitionState::offsets);
                 Ok(Answer::SlotOffsets(partitions.iter().copied().map(range).collect()))
             }
+            Request::QueryTransaction { id, query } => self.query_transaction(shard, id, query),
+            Request::ListTransactions { scope, has_idle, .. } => self.list_transactions(shard, scope.as_deref(), *has_idle),
+            Request::OpenTransactions { topic, partition, has_producers } => {
+                self.check_exists(topic, *partition)?;
+                let state = self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
+                Ok(Answer::OpenTransactions {
+                    open: state.map(|state| state.open_transactions().to_vec()).unwrap_or_default(),
+                    producers: state.filter(|_| *has_producers).map(PartitionState::producer_views).unwrap_or_default(),
+                })
+            }
             other => unreachable!("no confirmation requested for {other:?}"),
         }
     }
@@ -356,8 +388,8 @@ impl Peer {
         self.check_exists(topic, partition)?;
         let state = self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, partition)));
         let (log_start, high_watermark, bytes) = state
-            .map_or((0, 0, 0), |state| (state.log_start(), state.next_offset(), state.remaining_bytes()));
+            .map_or((0, 0, 0), |state| (state.log_start(), state.visible_end(), state.remaining_bytes()));
         let (leader, replicas) = (self.node, self.replica_states(shard));
-        Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas })
+        Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas, ends: state.and_then(PartitionState::isolated_ends) })
     }
 }

@@ -119,7 +119,11 @@ impl Pipelines {
 }
 
 fn key_of(call: &Call) -> Option<PipelineKey> {
-    let Request::Publish { topic, partition, .. } = &call.request else { return None };
+    let (topic, partition) = match &call.request {
+        Request::Publish { topic, partition, .. } => (topic, partition),
+        Request::PublishInTransaction(publish) => (&publish.topic, &publish.partition),
+        _ => return None,
+    };
     let connection = call.connection.filter(|_| !failpoints::is_enabled(Failpoint::PublishesOvertake))?;
     Some((connection.id, (topic.id, *partition)))
 }

@@ -9,10 +9,12 @@ use super::Peer;
 use super::call::Blocked;
 use super::calls::{Call, CallId};
 use super::leader::LeaderStep;
+use super::participant::Joining;
 use crate::command::SlotCommand;
 use crate::proposals::PublishDecision;
 use crate::request::{Answer, Error, TopicRef};
 use crate::slot::{BatchMetadata, SequenceError};
+use crate::transaction::TransactionMark;
 
 impl Peer {
     /// Decides how to handle a published batch, and returns one that is not in its place to its sender.
@@ -86,22 +88,21 @@ impl Peer {
         ) {
             // Duplicates of stored batches are acknowledged even if the disk is full.
             PublishDecision::Append { .. } if self.disk_full => Err(Error::DiskFull.into()),
-            PublishDecision::Append { base_offset, timestamp_ms } => Ok(LeaderStep::Publish {
-                command: SlotCommand::Publish {
-                    partition,
-                    base_offset,
-                    timestamp_ms,
-                    batch: batch.bytes().clone(),
-                },
-                batch: batch.clone(),
-                answer: Answer::Published {
-                    base_offset,
-                    records: batch.records_count(),
-                    timestamp_ms,
-                    duplicate: false,
-                    replicas,
-                },
-            }),
+            PublishDecision::Append { base_offset, timestamp_ms } => {
+                let mark = match self.admit_to_transaction(shard, call, partition, batch)? {
+                    Joining::Member(_) => None,
+                    Joining::Begins(head) => Some(Box::new(TransactionMark::Begin(head))),
+                    Joining::Unknown => return Ok(LeaderStep::Join),
+                };
+                let is_marked = mark.is_some();
+                let command = SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch.bytes().clone(), mark };
+                if is_marked {
+                    self.check_space(shard, &command)?;
+                }
+                let records = batch.records_count();
+                let answer = Answer::Published { base_offset, records, timestamp_ms, duplicate: false, replicas };
+                Ok(LeaderStep::Publish { command, batch: batch.clone(), answer })
+            }
             PublishDecision::Duplicate(original) => Ok(LeaderStep::Answer(duplicate(original, replicas))),
             PublishDecision::DuplicateInFlight(index, original) => {
                 let term = replica.leadership.term.ok_or(Blocked::Park)?;

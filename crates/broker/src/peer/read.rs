@@ -10,7 +10,8 @@ use super::{Peer, staging};
 use crate::command::{PartitionId, SlotCommand, batch_of};
 use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
 use crate::slot::{Chunk, ChunkLocation, PartitionState};
-use crate::{Action, BatchSource, ReadError, ReadPlan, ReadToken};
+use crate::transaction::Isolation;
+use crate::{Action, BatchSource, ReadError, ReadFilter, ReadPlan, ReadToken};
 
 /// Limit of the batches in one response, in bytes.
 const PULL_BYTES_MAX: u32 = 8 << 20;
@@ -113,9 +114,9 @@ impl Peer {
         }
         let empty = PartitionState::default();
         let state = self.state_of(shard, pull).unwrap_or(&empty);
-        let (start, end) = (state.log_start(), state.next_offset());
+        let (start, end) = (state.log_start(), state.end_for(pull.isolation));
         let leads = self.is_ready_leader(shard);
-        let is_compacted = state.may_have_holes() || self.meta.may_have_holes(pull.topic.id);
+        let is_compacted = state.is_compacted() || self.meta.may_have_holes(pull.topic.id);
         if is_compacted
             && !leads
             && pull.replica.is_none()
@@ -135,7 +136,7 @@ impl Peer {
         };
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
-            if from < start || (from > end && pull.replica.is_none()) {
+            if from < start || (from > state.next_offset() && pull.replica.is_none()) {
                 let error = Error::OutOfRange { wanted: from, log_start: start, high_watermark: end };
                 if is_final { Err(error.into()) } else { Ok(decide_later()) }
             } else if leads || is_final || (pull.wait_ms > 0 && !pull.leader && self.is_fresh(shard)) {
@@ -151,7 +152,7 @@ impl Peer {
             StartPosition::Earliest => no_record_at(start),
             StartPosition::Latest if is_final => Ok(self.no_records(shard, pull, end)),
             StartPosition::Timestamp(timestamp_ms) if is_final => {
-                match state.chunk_at_timestamp(timestamp_ms) {
+                match state.chunk_at_timestamp(timestamp_ms).filter(|chunk| chunk.first.max(start) < end) {
                     Some(chunk) => read(chunk.first.max(start), timestamp_ms),
                     None => Ok(self.no_records(shard, pull, end)),
                 }
@@ -186,7 +187,9 @@ impl Peer {
         let partition = (pull.topic.id, pull.partition);
         let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
         let max_records = pull.max_records.into();
-        let Some(sources) = self.sources(shard, partition, from, max_bytes, max_records) else {
+        let filter = self.state_of(shard, pull).map(|state| read_filter(state, pull.isolation, from)).unwrap_or_default();
+        let offsets = from..filter.end.unwrap_or(u64::MAX);
+        let Some(sources) = self.sources(shard, partition, offsets, max_bytes, max_records) else {
             if pull.replica.is_none() && !self.leads(shard) {
                 // After a snapshot, the replica may lack records that retention is about to delete.
                 return Ok(PullStep::RedirectToLeader);
@@ -203,6 +206,7 @@ impl Peer {
             max_bytes,
             max_records,
             keeps_holes: false,
+            filter,
             sources,
         };
         Ok(PullStep::Read(plan))
@@ -227,12 +231,12 @@ impl Peer {
         self.dispatch(id);
     }
 
-    /// Where to read the records from an offset on; `None` if this replica does not have them.
+    /// Where to read the first records in some offsets; `None` if this replica does not have them.
     pub(super) fn sources(
         &self,
         shard: ShardId,
         partition: PartitionId,
-        from: u64,
+        std::ops::Range { start: from, end }: std::ops::Range<u64>,
         max_bytes: u64,
         max_records: u64,
     ) -> Option<Vec<BatchSource>> {
@@ -241,13 +245,16 @@ impl Peer {
         if state.chunks_from(from).next().is_none_or(|chunk| chunk.first > from) {
             return None;
         }
-        // Any chunk in a file may have only holes from this offset on.
+        // Any chunk in a file may have only holes from this offset on, and any before the last abort only aborted records.
+        let aborted = state.aborted().into_iter().flat_map(|list| list.all());
+        let aborted_end = aborted.map(|records| records.end).max().unwrap_or(0);
         let mut has_record = false;
-        for chunk in state.chunks_from(from) {
+        for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end) {
             if has_record && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records)) {
                 break;
             }
-            has_record |= !state.may_have_holes() || matches!(chunk.location, ChunkLocation::Log(_));
+            let is_batch = matches!(chunk.location, ChunkLocation::Log(_)) && chunk.holes == 0;
+            has_record |= !state.may_have_holes() || (is_batch && chunk.first >= aborted_end);
             bytes += chunk.bytes;
             sources.push(self.source(shard, chunk)?);
         }
@@ -334,7 +341,7 @@ impl Peer {
                 return Err(Error::Read("no records at the planned location".to_owned()).into());
             }
             // All batches are older than the requested timestamp.
-            let end = self.state_of(shard, pull).map_or(0, PartitionState::next_offset);
+            let end = self.state_of(shard, pull).map_or(0, |state| state.end_for(pull.isolation));
             return Ok(self.no_records(shard, pull, end));
         };
         let log_start = self.log_start(shard, pull);
@@ -358,7 +365,7 @@ impl Peer {
                 return None;
             };
             match SlotCommand::decode(entry).ok()? {
-                SlotCommand::Publish { partition, base_offset, timestamp_ms, batch }
+                SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, .. }
                     if partition == (pull.topic.id, pull.partition) && base_offset == end =>
                 {
                     Some(StoredBatch { base_offset, timestamp_ms, batch })
@@ -382,8 +389,9 @@ impl Peer {
         Answer::Pulled {
             from,
             batches,
-            high_watermark: state.map_or(0, PartitionState::next_offset),
+            high_watermark: state.map_or(0, |state| state.end_for(pull.isolation)),
             log_start: self.log_start(shard, pull),
+            ends: state.and_then(PartitionState::isolated_ends),
         }
     }
 
@@ -447,6 +455,14 @@ impl Peer {
             self.pending_reads.entry(read.shard).or_default().push((read.index, read.token));
         }
     }
+}
+
+/// What a reader must not see from an offset on.
+fn read_filter(state: &PartitionState, isolation: Isolation, from: u64) -> ReadFilter {
+    let Some(list) = state.aborted() else { return ReadFilter::default() };
+    let end = state.end_for(isolation);
+    let hidden = if isolation == Isolation::Uncommitted { 0..0 } else { from..end };
+    ReadFilter { end: Some(end), aborted: list.within(&hidden), reports_last_hole: isolation != Isolation::Visible }
 }
 
 #[cfg(test)]
@@ -556,7 +572,7 @@ mod tests {
         };
         let complete = step(Offset(2), Ok(vec![stored(2), stored(3)]));
         let expected =
-            Answer::Pulled { from: 2, batches: vec![stored(2), stored(3)], high_watermark: 6, log_start: 2 };
+            Answer::Pulled { from: 2, batches: vec![stored(2), stored(3)], high_watermark: 6, log_start: 2, ends: None };
         assert_eq!(complete, Ok(PullStep::Answer(expected)));
         assert_eq!(summary(step(Earliest, Ok(vec![stored(0), stored(1)]))), Ok(("read", 2)));
         assert_eq!(summary(step(Timestamp(5), Ok(Vec::new()))), Ok(("empty", 6)));

@@ -102,9 +102,7 @@ impl Peer {
             let time = self.retention_time(shard);
             let certain = time.filter(|time| time.keep_until_ms == 0);
             self.clocks.retention_ms.extend(certain.map(|time| (shard, time.now_ms)));
-            if let Some(RetentionTime { now_ms, keep_until_ms }) = time {
-                self.decide_compactions(shard, DecisionTime { now_ms, keep_until_ms });
-            }
+            self.decide_compactions(shard, time.map(|RetentionTime { now_ms, keep_until_ms }| DecisionTime { now_ms, keep_until_ms }));
             let Some(replica) = self.slots.get(&shard) else { continue };
             for (partition, state) in replica.slot.partitions() {
                 let Some(topic) = self.meta.topic_by_id(partition.0) else { continue };
@@ -167,7 +165,7 @@ impl Peer {
     fn search(&mut self, key: PartitionKey, search: Search) {
         let (shard, partition) = key;
         let max_bytes = (search.excess - search.before).clamp(1, SEARCH_BYTES);
-        let Some(sources) = self.sources(shard, partition, search.next, max_bytes, u64::MAX) else { return };
+        let Some(sources) = self.sources(shard, partition, search.next..u64::MAX, max_bytes, u64::MAX) else { return };
         let token = self.calls.new_id();
         self.searches.current = Some((token, key, search));
         let (from, log_start, timestamp_ms, max_records) = (search.next, 0, 0, u64::MAX);
@@ -179,6 +177,7 @@ impl Peer {
             max_bytes,
             max_records,
             keeps_holes: true,
+            filter: crate::ReadFilter::default(),
             sources,
         };
         self.actions.push(Action::Read { token: ReadToken(token), plan });

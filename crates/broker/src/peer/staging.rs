@@ -3,7 +3,8 @@
 //!
 //! Committed records are identical on all replicas, so local and already fetched records are never fetched again, even
 //! if another leader offers another snapshot. The exception is a compacted partition whose sender has dropped a tombstone
-//! for which this replica may still have a value. It is fetched from its start.
+//! for which this replica may still have a value, or has forgotten an aborted transaction whose records it may still have. It is
+//! fetched from its start.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -127,12 +128,7 @@ impl Staging {
         let before = self.copies.marks(self.copies.own(own, id, log_start), id);
         let may_miss_tombstone = before.is_some_and(|before| before.compacted < piece.dropped);
         if may_miss_tombstone && !failpoints::is_enabled(Failpoint::OwnRecordsKept) {
-            self.copies.marks.remove(&id);
-            self.copies.replaced.insert(id);
-            self.received.remove(&id);
-            self.writing
-                .iter_mut()
-                .for_each(|writing| writing.chunks.retain(|(partition, _)| *partition != id));
+            self.discard(id);
             self.find_missing(own);
             return false;
         }
@@ -145,8 +141,30 @@ impl Staging {
         true
     }
 
+    /// Uses neither the local nor the received records of a partition.
+    fn discard(&mut self, id: PartitionId) {
+        self.copies.marks.remove(&id);
+        self.copies.replaced.insert(id);
+        self.received.remove(&id);
+        self.writing.iter_mut().for_each(|writing| writing.chunks.retain(|(partition, _)| *partition != id));
+    }
+
+    /// Whether the snapshot lists all aborted transactions in records that are cleared below this offset.
+    fn lists_aborted(&self, id: PartitionId, cleared: u64) -> bool {
+        let Some(state) = self.state.partition(id) else { return true };
+        state.aborted().is_none_or(|aborted| aborted.forgotten() <= cleared.max(state.log_start()))
+            || failpoints::is_enabled(Failpoint::UnclearedRecordsKept)
+    }
+
     /// Determines the records that are neither in the local replica nor received.
     fn find_missing(&mut self, own: &SlotStateMachine) {
+        let unfit = self.state.partitions().filter(|(id, state)| {
+            let marks = self.copies.marks(self.copies.own(own, *id, state.log_start()), *id);
+            !self.lists_aborted(*id, marks.unwrap_or_default().cleared)
+        });
+        for id in unfit.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.discard(id);
+        }
         let mut received: BTreeMap<PartitionId, u64> = BTreeMap::new();
         let complete = self.received.iter().flat_map(|(id, chunks)| chunks.iter().map(|chunk| (*id, *chunk)));
         let writing = self.writing.iter().flat_map(|writing| writing.chunks.iter().copied());
@@ -207,7 +225,7 @@ impl Staging {
                 "overlapping records in a snapshot"
             );
             let is_compacted =
-                self.copies.compacted.contains(&id) || own.is_some_and(PartitionState::may_have_holes);
+                self.copies.compacted.contains(&id) || own.is_some_and(PartitionState::is_compacted);
             let marks = self.copies.marks(own, id).filter(|_| is_compacted);
             (chunks, marks.unwrap_or_default().below(state.end))
         });
@@ -351,6 +369,11 @@ impl Peer {
             staging.missing.pop_front();
             return self.advance_staging(shard);
         };
+        if !staging.lists_aborted(partition, marks.unwrap_or_default().of_part(chunk.first).cleared) {
+            // The sender has lost its last compaction in a crash, and repeats it.
+            staging.step = Step::Tick(self.ticks + RETRY_TICKS);
+            return;
+        }
         let Some(SlotReplica { replica, slot: own, .. }) = self.slots.get(&shard) else { return };
         if !staging.accepts(own, partition, chunk.first, marks) {
             return self.advance_staging(shard);
@@ -478,8 +501,11 @@ impl Peer {
         }
         let max_bytes = self.config.fetch_bytes.into();
         let marks =
-            state.filter(|state| state.may_have_holes()).map(|state| Box::new(state.compaction().marks));
-        let Some(mut sources) = self.sources(shard, partition, from, max_bytes, end - from) else {
+            state.filter(|state| state.is_compacted()).map(|state| {
+            let marks = state.compaction().marks;
+            Box::new(CompactionMarks { cleared: marks.cleared.max(state.log_start()), ..marks })
+        });
+        let Some(mut sources) = self.sources(shard, partition, from..end, max_bytes, end - from) else {
             return self.finish(id, Err(Error::Read("the location of the records is unknown".to_owned())));
         };
         for source in &mut sources {
@@ -501,6 +527,7 @@ impl Peer {
             max_bytes,
             max_records,
             keeps_holes: true,
+            filter: crate::ReadFilter::default(),
             sources,
         };
         self.actions.push(Action::Read { token: ReadToken(id), plan });
@@ -509,7 +536,7 @@ impl Peer {
 
 /// The response to [`Request::FetchRecords`], which needs no offsets.
 pub(super) fn pulled(from: u64, batches: Vec<StoredBatch>) -> Answer {
-    Answer::Pulled { from, batches, high_watermark: 0, log_start: 0 }
+    Answer::Pulled { from, batches, high_watermark: 0, log_start: 0, ends: None }
 }
 
 /// The chunk with these batches, without its final location. `None` without batches.

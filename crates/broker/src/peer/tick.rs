@@ -37,9 +37,12 @@ impl Peer {
         self.tick_membership();
         self.redirect_stale_polls();
         self.tick_groups();
+        self.tick_transactions();
         if self.ticks.is_multiple_of(self.config.retention_ticks) {
             self.apply_retention();
             self.find_due_compactions();
+            self.forget_idle_ids();
+            self.ask_about_open_transactions();
         }
         self.schedule_merges();
         self.start_next_flush();

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::TopicInfo;
 use crate::slot::progress::OPEN_RECORDS_MAX;
+use crate::transaction::TransactionError;
 
 /// Why a request failed. Unless a variant says otherwise, nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -103,6 +104,8 @@ pub enum Error {
     /// The request was not forwarded, because the leader could not decode it.
     #[error("the peer that serves this request has an older version; retry when the update is complete")]
     OldLeader,
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
 }
 
 impl Error {
@@ -120,6 +123,7 @@ impl Error {
                 | Self::TooManyProducers
                 | Self::GroupFull
                 | Self::OldLeader
+                | Self::Transaction(TransactionError::Busy | TransactionError::TooManyOpen)
         )
     }
 }

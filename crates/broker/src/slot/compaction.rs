@@ -7,6 +7,7 @@ use hcube_core::meta::settings::CompactionRules;
 
 use super::marks::{CompactionDecision, CompactionState};
 use super::partition::{Chunk, PartitionState};
+use crate::transaction::Isolation;
 
 /// The newest records stay as they are for this long, so that readers who keep up see every change.
 const SPARED_MS: u64 = 60_000;
@@ -37,6 +38,13 @@ impl PartitionState {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(self.log_start()) < decision.below
             || marks.purged.max(self.log_start()) < decision.horizon
+            || marks.cleared.max(self.log_start()) < decision.clear_below
+    }
+
+    /// How far the leader wants aborted records to be cleared. `is_crowded` is whether the slot has too many.
+    #[must_use]
+    pub fn decide_clearing(&self, is_crowded: bool) -> u64 {
+        self.aborted().map_or(0, |aborted| aborted.due_end(is_crowded).min(self.end_for(Isolation::Committed)))
     }
 
     /// Whether this replica may still have a value whose tombstone is gone on another one, or is waiting to go. A reader that received the
@@ -92,7 +100,12 @@ impl PartitionState {
             (decision.next_horizon, decision.since_ms) = (candidate, time.now_ms);
         }
         if compacted >= decision.below {
-            decision.below = self.due_end(rules, time, decision.below).unwrap_or(decision.below);
+            // No record is replaced by one that may still be aborted.
+            let is_unlimited = failpoints::is_enabled(Failpoint::OpenRecordsCompacted);
+            let limit = if is_unlimited { u64::MAX } else { self.visible_end() };
+            let due = self.due_end(rules, time, decision.below).unwrap_or(0);
+            decision.below = decision.below.max(due.min(limit));
+            decision.clear_below = decision.clear_below.max(decision.below);
         }
         decision
     }

@@ -50,7 +50,7 @@ impl SlotStateMachine {
             keep_from_ms = keep_from_ms.max(*oldest_kept_ms).min(began_ms(ACTIVE_PERIODS));
         }
         for partition in self.partitions.values_mut() {
-            partition.producers_mut().expire(keep_from_ms);
+            partition.expire_producers(keep_from_ms);
         }
         self.count_producers();
     }
@@ -87,7 +87,7 @@ mod tests {
         let batch = batch.bytes().clone();
         slot.apply(
             base_offset + 2,
-            &SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch },
+            &SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch, mark: None },
         );
     }
 

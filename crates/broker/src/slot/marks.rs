@@ -3,6 +3,7 @@
 //! The records that remain are a function of the log and of the decision, so all replicas converge:
 //! - Below `below`, a record is removed if a later one below `below` has its key.
 //! - Below `horizon`, tombstones are removed too. It is less than `below`, so the last record of a partition always stays.
+//! - Below `clear_below`, the records of aborted transactions are removed. That also happens in topics without compaction by key.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ pub struct CompactionDecision {
     pub next_horizon: u64,
     /// Since when the leader has had no value that one of these tombstones deletes, in milliseconds since 1970.
     pub since_ms: u64,
+    /// At least `below`. No transaction is open before it.
+    pub clear_below: u64,
 }
 
 /// How far the records of one replica are compacted. They change together with its chunks.
@@ -26,6 +29,8 @@ pub struct CompactionMarks {
     pub dropped: u64,
     /// Below this offset, it has no tombstone. At most `dropped`.
     pub purged: u64,
+    /// Below this offset, it has no aborted record.
+    pub cleared: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -38,8 +43,9 @@ impl CompactionDecision {
     /// Applies a later decision. Nothing that was decided is taken back.
     pub(super) fn advance(&mut self, later: Self, next_offset: u64) {
         let below = self.below.max(later.below.min(next_offset));
-        *self =
-            Self { below, horizon: self.horizon.max(later.horizon).min(below.saturating_sub(1)), ..later };
+        let horizon = self.horizon.max(later.horizon).min(below.saturating_sub(1));
+        let clear_below = self.clear_below.max(later.clear_below.min(next_offset)).max(below);
+        *self = Self { below, horizon, clear_below, ..later };
     }
 }
 
@@ -51,6 +57,7 @@ impl CompactionMarks {
             compacted: self.compacted.min(other.compacted),
             dropped: self.dropped.max(other.dropped),
             purged: self.purged.min(other.purged),
+            cleared: self.cleared.min(other.cleared),
         }
     }
 
@@ -58,13 +65,13 @@ impl CompactionMarks {
     #[must_use]
     pub fn of_part(self, first: u64) -> Self {
         let dropped = if self.dropped > first { self.dropped } else { 0 };
-        Self { compacted: self.compacted.max(first), dropped, purged: self.purged.max(first) }
+        Self { compacted: self.compacted.max(first), dropped, purged: self.purged.max(first), cleared: self.cleared.max(first) }
     }
 
     /// The marks of only the records below `end`. The later ones will come from the log, which is never compacted.
     #[must_use]
     pub fn below(self, end: u64) -> Self {
         let dropped = self.dropped.min(end);
-        Self { compacted: self.compacted.min(end), dropped, purged: self.purged.min(dropped) }
+        Self { compacted: self.compacted.min(end), dropped, purged: self.purged.min(dropped), cleared: self.cleared.min(end) }
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::marks::{CompactionMarks, CompactionState};
 use super::producers::{Admission, BatchMetadata, ProducerState, Producers};
 use super::progress::{ChangeContext, GroupProgress};
+use super::transactions::PartitionTransactions;
 use crate::command::{GroupChange, GroupRules};
 
 /// Maximum size of an open partition in the encoded state.
@@ -42,12 +43,12 @@ pub struct Chunk {
     /// No record has a later timestamp for Kafka consumers. `None` for records of older versions, until they are searched.
     pub greatest_ms: Option<i64>,
     pub bytes: u64,
-    /// Offsets whose records a compaction has removed.
+    /// Offsets whose records a compaction has removed, and those of markers.
     pub holes: u64,
     pub location: ChunkLocation,
 }
 
-/// The state of a partition. Replicated, except for `chunks` and the marks of compactions.
+/// The state of a partition. Replicated, except for `chunks`, the marks of compactions and the list of aborted transactions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PartitionState {
     /// The topics version of the leader that opened the partition.
@@ -62,6 +63,9 @@ pub struct PartitionState {
     /// Encoded by [`super::snapshot`], if there is any.
     #[serde(skip)]
     compaction: CompactionState,
+    /// The same.
+    #[serde(skip)]
+    transactions: Option<Box<PartitionTransactions>>,
 }
 
 impl PartitionState {
@@ -88,10 +92,10 @@ impl PartitionState {
         self.next_offset
     }
 
-    /// The stored records.
+    /// The stored records, as hcube's own readers see them.
     #[must_use]
     pub fn offsets(&self) -> Range<u64> {
-        self.log_start..self.next_offset
+        self.log_start..self.visible_end()
     }
 
     /// Timestamp of the newest record, in milliseconds since 1970; 0 without records.
@@ -111,11 +115,29 @@ impl PartitionState {
 
     /// Whether the partition has ever been compacted, here or on a replica that sent its records.
     #[must_use]
-    pub fn may_have_holes(&self) -> bool {
+    pub fn is_compacted(&self) -> bool {
         self.compaction != CompactionState::default()
     }
 
-    /// The number of records in a range of offsets. Within a chunk with holes, it is estimated.
+    /// Whether some offsets may have no record for a reader.
+    #[must_use]
+    pub fn may_have_holes(&self) -> bool {
+        self.is_compacted() || self.transactions.is_some()
+    }
+
+    pub(super) fn transactions(&self) -> Option<&PartitionTransactions> {
+        self.transactions.as_deref()
+    }
+
+    pub(super) fn transactions_mut(&mut self) -> Option<&mut PartitionTransactions> {
+        self.transactions.as_deref_mut()
+    }
+
+    pub(super) fn set_transactions(&mut self, transactions: PartitionTransactions) {
+        self.transactions = Some(Box::new(transactions));
+    }
+
+    /// The number of committed records in a range of offsets. Within a chunk with holes or a transaction, it is estimated.
     #[must_use]
     pub fn messages(&self, range: &Range<u64>) -> u64 {
         let range = range.start.max(self.log_start)..range.end.min(self.next_offset);
@@ -127,7 +149,7 @@ impl PartitionState {
             u64::try_from(u128::from(chunk.holes) * u128::from(part) / u128::from(chunk.end - chunk.first))
                 .unwrap_or(part)
         });
-        range.end.saturating_sub(range.start).saturating_sub(holes.sum())
+        range.end.saturating_sub(range.start).saturating_sub(holes.sum::<u64>() + self.uncommitted_records(&range))
     }
 
     /// About how many offsets from `first` on have this many records.
@@ -179,7 +201,8 @@ impl PartitionState {
 
     /// Maximum size of this partition in the encoded state, without its producers and chunks.
     pub(super) fn state_bytes(&self) -> usize {
-        PARTITION_BYTES + self.groups.values().map(GroupProgress::state_bytes).sum::<usize>()
+        let transactions = self.transactions().map_or(0, PartitionTransactions::state_bytes);
+        PARTITION_BYTES + transactions + self.groups.values().map(GroupProgress::state_bytes).sum::<usize>()
     }
 
     /// For [`hcube_core::failpoints::Failpoint::NoDeduplicationInSnapshots`].
@@ -193,6 +216,19 @@ impl PartitionState {
 
     pub(super) fn producers_mut(&mut self) -> &mut Producers {
         &mut self.producers
+    }
+
+    /// Removes the producers without an open transaction whose last batch is older than this timestamp.
+    pub(super) fn expire_producers(&mut self, timestamp_ms: u64) {
+        let open = self.open_transactions().iter().filter_map(|open| Some(open.records?.producer));
+        let open = open.collect();
+        self.producers.expire(timestamp_ms, &open);
+    }
+
+    /// The last batch of each producer.
+    #[must_use]
+    pub fn producer_views(&self) -> Vec<crate::transaction::ProducerView> {
+        self.producers.views().collect()
     }
 
     #[must_use]
@@ -297,7 +333,7 @@ impl PartitionState {
             timestamp_ms,
             greatest_ms: greatest_timestamp_ms(batch.bytes(), timestamp_ms),
             bytes: batch.bytes().len() as u64,
-            holes: 0,
+            holes: u64::from(records - batch.messages_count()),
             location: ChunkLocation::Log(index),
         });
     }
@@ -310,6 +346,9 @@ impl PartitionState {
         }
         for progress in self.groups.values_mut() {
             progress.truncate_below(self.log_start);
+        }
+        if let Some(transactions) = &mut self.transactions {
+            transactions.aborted.truncate_below(self.log_start);
         }
     }
 
@@ -362,9 +401,16 @@ impl PartitionState {
         for (at, new) in found {
             self.chunks[at] = new;
         }
-        self.compaction.marks = marks;
+        self.set_marks(marks);
         self.join_chunks();
         true
+    }
+
+    pub(super) fn set_marks(&mut self, marks: CompactionMarks) {
+        self.compaction.marks = marks;
+        if let Some(transactions) = &mut self.transactions {
+            transactions.aborted.forget_below(marks.cleared);
+        }
     }
 
     fn join_chunks(&mut self) {

@@ -1,12 +1,14 @@
 //! Deduplication of batches by producer ID, epoch and sequence number.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use hcube_core::ids::ProducerId;
 use hcube_core::limits;
 use hcube_core::record::{Batch, BatchProducer};
 use serde::{Deserialize, Serialize};
+
+use crate::transaction::ProducerView;
 
 /// A stored batch, for the detection of duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,9 +150,13 @@ impl Producers {
         }
     }
 
-    /// Removes the producers whose last batch is older than this timestamp.
-    pub fn expire(&mut self, timestamp_ms: u64) {
-        self.0.retain(|_, state| state.last_timestamp_ms() >= timestamp_ms);
+    /// Removes the producers whose last batch is older than this timestamp, except for some.
+    pub fn expire(&mut self, timestamp_ms: u64, kept: &BTreeSet<ProducerId>) {
+        self.0.retain(|id, state| state.last_timestamp_ms() >= timestamp_ms || kept.contains(id));
+    }
+
+    pub fn views(&self) -> impl Iterator<Item = ProducerView> {
+        self.0.iter().filter_map(|(id, state)| Some(ProducerView { id: *id, epoch: state.epoch, last: *state.last()? }))
     }
 }
 

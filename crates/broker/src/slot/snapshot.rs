@@ -11,7 +11,8 @@ use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
 use serde::{Deserialize, Serialize};
 
-use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection};
+use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
+use super::transactions::PartitionTransactions;
 use crate::command::PartitionId;
 
 const FORMAT: u8 = 4;
@@ -25,6 +26,8 @@ const SECTIONS_FORMAT: u8 = 6;
 enum Section {
     /// With the holes of each chunk.
     Compaction(PartitionId, CompactionState, Vec<u64>),
+    Transactions(PartitionId, PartitionTransactions),
+    TransactionalIds(TransactionalIds),
 }
 
 impl SlotStateMachine {
@@ -33,11 +36,17 @@ impl SlotStateMachine {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let compacted = self.partitions().filter(|(_, state)| state.may_have_holes());
-        let sections: Vec<Section> = compacted
+        let mut sections: Vec<Section> = compacted
             .map(|(id, state)| {
                 Section::Compaction(id, state.compaction(), state.chunks().map(|chunk| chunk.holes).collect())
             })
             .collect();
+        sections.extend(
+            self.partitions().filter_map(|(id, state)| Some(Section::Transactions(id, state.transactions()?.clone()))),
+        );
+        if !self.transactional_ids.is_empty() {
+            sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
+        }
         let start = if sections.is_empty() {
             Ok(Vec::new())
         } else {
@@ -78,11 +87,22 @@ impl SlotStateMachine {
             let chunks = slot.partitions.values_mut().flat_map(PartitionState::chunks_mut);
             chunks.zip(all).for_each(|(chunk, greatest_ms)| chunk.greatest_ms = greatest_ms);
         }
-        for Section::Compaction(id, compaction, holes) in sections {
-            let state =
-                slot.partitions.get_mut(&id).ok_or(DecodeError::Invalid("partition of a compaction"))?;
-            *state.compaction_mut() = compaction;
-            state.chunks_mut().zip(holes).for_each(|(chunk, holes)| chunk.holes = holes);
+        for section in sections {
+            let unknown = DecodeError::Invalid("partition of a section");
+            match section {
+                Section::Compaction(id, compaction, holes) => {
+                    let state = slot.partitions.get_mut(&id).ok_or(unknown)?;
+                    *state.compaction_mut() = compaction;
+                    state.chunks_mut().zip(holes).for_each(|(chunk, holes)| chunk.holes = holes);
+                }
+                Section::Transactions(id, mut transactions) => {
+                    if failpoints::is_enabled(Failpoint::NoAbortedInSnapshots) {
+                        transactions.aborted = Default::default();
+                    }
+                    slot.partitions.get_mut(&id).ok_or(unknown)?.set_transactions(transactions);
+                }
+                Section::TransactionalIds(ids) => slot.transactional_ids = ids,
+            }
         }
         slot.count_state_bytes();
         if failpoints::is_enabled(Failpoint::NoDeduplicationInSnapshots) {
@@ -178,6 +198,7 @@ mod tests {
             base_offset: offset,
             timestamp_ms: 100 + offset,
             batch,
+            mark: None,
         }
     }
 
@@ -217,13 +238,8 @@ mod tests {
         let mut slot = used_slot();
         slot.flushed(9, &BTreeSet::new(), Some(FILE));
         assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
-        let compact = SlotCommand::Compact {
-            partition: (TopicId(1), 0),
-            below: 2,
-            horizon: 0,
-            next_horizon: 1,
-            since_ms: 7,
-        };
+        let decision = super::super::CompactionDecision { below: 2, horizon: 0, next_horizon: 1, since_ms: 7, clear_below: 2 };
+        let compact = SlotCommand::Compact { partition: (TopicId(1), 0), decision };
         assert_eq!(SlotCommand::decode(compact.encode()).as_ref(), Ok(&compact));
         slot.apply(10, &compact);
         let old = *slot.partition((TopicId(1), 0)).unwrap().chunks().next().unwrap();

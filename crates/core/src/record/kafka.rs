@@ -43,6 +43,7 @@ const CHECKED_FROM: usize = 21;
 const LAST_OFFSET_DELTA_AT: usize = 23;
 const BASE_TIMESTAMP_AT: usize = 27;
 const GREATEST_TIMESTAMP_AT: usize = 35;
+const PRODUCER_AT: usize = 43;
 const SEQUENCE_AT: usize = 53;
 const COUNT_AT: usize = 57;
 /// The timestamp of a record without one.
@@ -88,8 +89,8 @@ pub enum KafkaBatchError {
     /// The codec is unknown, or this program was built without decompression.
     #[error("the compression is not supported")]
     UnknownCompression,
-    /// The batch belongs to a transaction.
-    #[error("transactions are not supported")]
+    /// The batch is the marker of a transaction.
+    #[error("only peers write the markers of transactions")]
     Transactional,
 }
 
@@ -142,7 +143,7 @@ impl KafkaBatch {
         {
             return Err(KafkaBatchError::Corrupt);
         }
-        if attributes & (TRANSACTIONAL | CONTROL) != 0 {
+        if attributes & CONTROL != 0 {
             return Err(KafkaBatchError::Transactional);
         }
         let records = u32::try_from(count).map_err(|_| KafkaBatchError::Corrupt)?;
@@ -153,6 +154,12 @@ impl KafkaBatch {
     #[must_use]
     pub fn is_compressed(&self) -> bool {
         codec(&self.bytes) != 0
+    }
+
+    /// Whether the batch belongs to a transaction.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        attributes(&self.bytes) & TRANSACTIONAL != 0
     }
 
     /// Number of records.
@@ -373,6 +380,18 @@ pub(super) fn encode_at(
     for (record, offset_delta) in records.iter().zip(deltas) {
         write_record(out, &mut body, offset_delta.into(), record);
     }
+    seal(&mut out[begin..]);
+}
+
+/// Appends the marker of a commit. Consumers deliver nothing for it, and continue behind its offset.
+pub(super) fn encode_marker(out: &mut Vec<u8>, offset: u64, timestamp_ms: u64) {
+    let begin = out.len();
+    write_header(out, offset, TRANSACTIONAL | CONTROL, timestamp_ms.cast_signed(), 1);
+    // Clients expect a producer. It has no other batches.
+    out[begin + PRODUCER_AT..begin + SEQUENCE_AT].fill(0);
+    // The key has a version and the kind. The value has a version and the epoch of the coordinator.
+    let record = Record { key: Some(Bytes::from_static(&[0, 0, 0, 1])), headers: Vec::new(), value: Bytes::from_static(&[0; 6]) };
+    write_record(out, &mut Vec::new(), 0, &record);
     seal(&mut out[begin..]);
 }
 

@@ -1,4 +1,4 @@
-//! Batches with holes, format version 3. Only a compaction makes them, from [`feature::COMPACTION`](crate::feature::COMPACTION) on.
+//! Batches with holes, format version 3. Only compactions and the markers of transactions make them, from [`feature::COMPACTION`](crate::feature::COMPACTION) on.
 //!
 //! Such a batch covers the same offsets as before, so the batches of a partition still follow each other without a gap.
 //!
@@ -160,7 +160,7 @@ impl Batch {
         }
     }
 
-    /// [`Self::write_kafka`] for a batch with holes.
+    /// [`Self::write_kafka`] for a batch with holes. One without records becomes a marker at its last offset.
     pub(super) fn write_sparse_kafka(
         &self,
         out: &mut Vec<u8>,
@@ -176,7 +176,7 @@ impl Batch {
                 &dense.records()?,
                 self.deltas(),
             ),
-            None => {}
+            None => kafka::encode_marker(out, base_offset + u64::from(self.records_count()) - 1, timestamp_ms),
         }
         Ok(())
     }

@@ -93,7 +93,7 @@ impl GroupPosition {
 }
 
 fn position(partition: &PartitionState, group: ConsumerGroupId) -> GroupPosition {
-    let high_watermark = partition.next_offset();
+    let high_watermark = partition.visible_end();
     let Some(progress) = partition.group(group) else {
         let position = partition.log_start();
         let lag = partition.messages(&(position..high_watermark));

@@ -1,0 +1,59 @@
+//! Errands: the requests that coordinators and participants of transactions send each other. Each ends with its leadership.
+
+use std::collections::BTreeMap;
+
+use hcube_core::ids::ShardId;
+
+use super::Peer;
+use super::calls::{Call, CallId, Origin};
+use super::participant::GrantKey;
+use crate::request::{Answer, Error, Request};
+use crate::transaction::TransactionEnd;
+
+/// Timeout of an errand in milliseconds. It is repeated if it is still needed.
+const TIMEOUT_MS: u64 = 10_000;
+
+#[derive(Debug)]
+pub(super) enum Errand {
+    /// A coordinator sends an outcome.
+    Deliver(TransactionEnd),
+    /// A participant asks whether the batch of this call may begin a transaction.
+    Join(GrantKey, CallId),
+    /// A participant asks whether the coordinator still has a transaction. If not, this is its end.
+    Inquire(TransactionEnd),
+    /// A participant sends that end to itself.
+    Abandon,
+}
+
+/// The errands in progress, with the shards for which they run.
+#[derive(Debug, Default)]
+pub(super) struct Errands(BTreeMap<u64, (ShardId, Errand)>);
+
+impl Peer {
+    /// Starts an errand with a number from [`super::calls::Calls::new_id`]. It may end before this function returns.
+    pub(super) fn start_errand(&mut self, shard: ShardId, number: u64, errand: Errand, request: Request) {
+        self.errands.0.insert(number, (shard, errand));
+        self.start_call(Call::new(Origin::Errand(number), request, self.now.mono_ms + TIMEOUT_MS, vec![self.vertex]));
+    }
+
+    pub(super) fn errand_done(&mut self, number: u64, result: Result<Answer, Error>) {
+        match self.errands.0.remove(&number) {
+            Some((shard, Errand::Deliver(end))) => self.outcome_delivered(shard, end, result.is_ok()),
+            Some((_, Errand::Join(key, call))) => self.joined(&key, number, call, result),
+            Some((shard, Errand::Inquire(end))) => self.inquired(shard, end, &result),
+            Some((_, Errand::Abandon)) | None => {}
+        }
+    }
+
+    /// Forgets all that this peer has done for the transactions of a slot as its leader.
+    pub(super) fn drop_transaction_work(&mut self, shard: ShardId) {
+        let errands = self.errands.0.extract_if(.., |_, (of, _)| *of == shard);
+        for number in errands.map(|(number, _)| number).collect::<Vec<_>>() {
+            self.cancel(Origin::Errand(number));
+        }
+        self.participation.revoke_all(shard);
+        for (_, driven) in self.driven.extract_if(.., |(of, _), _| *of == shard).collect::<Vec<_>>() {
+            self.answer_waiting(driven.waiting);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The records of aborted transactions that a replica still has. Reads leave them out, and a compaction *clears* them.
+//!
+//! Each replica clears for itself, so the list is local, like its chunks.
+
+use std::ops::Range;
+
+use hcube_core::ids::ProducerId;
+use serde::{Deserialize, Serialize};
+
+/// An aborted transaction with more bytes is cleared soon, because each reader would have to read them.
+const KEPT_BYTES_MAX: u64 = 64 << 20;
+
+/// The batches of one transaction: all those of its producer between two offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TransactionRecords {
+    pub producer: ProducerId,
+    pub first: u64,
+    /// Exclusive.
+    pub end: u64,
+    pub count: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AbortedList {
+    /// In the order of the aborts.
+    all: Vec<TransactionRecords>,
+    /// Below this offset, the list may lack transactions. It only fits records that are cleared up to there.
+    forgotten: u64,
+}
+
+/// The aborted batches in some offsets.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AbortedBatches(Vec<TransactionRecords>);
+
+impl AbortedList {
+    pub(super) fn push(&mut self, records: TransactionRecords) {
+        self.all.push(records);
+    }
+
+    #[must_use]
+    pub fn all(&self) -> &[TransactionRecords] {
+        &self.all
+    }
+
+    #[must_use]
+    pub fn forgotten(&self) -> u64 {
+        self.forgotten
+    }
+
+    /// Removes the transactions whose records retention has deleted.
+    pub(super) fn truncate_below(&mut self, log_start: u64) {
+        self.all.retain(|records| records.end > log_start);
+    }
+
+    /// Removes the transactions whose records this replica has cleared.
+    pub(super) fn forget_below(&mut self, cleared: u64) {
+        let gone = self.all.extract_if(.., |records| records.end <= cleared);
+        self.forgotten = gone.map(|records| records.end).fold(self.forgotten, u64::max);
+    }
+
+    /// How far to clear: large transactions, and the older half if the slot has too many.
+    pub(super) fn due_end(&self, is_crowded: bool) -> u64 {
+        let older = if is_crowded { self.all.len().div_ceil(2) } else { 0 };
+        let due = self.all.iter().enumerate().filter(|(at, one)| *at < older || one.bytes > KEPT_BYTES_MAX);
+        due.map(|(_, records)| records.end).max().unwrap_or(0)
+    }
+
+    #[must_use]
+    pub fn within(&self, offsets: &Range<u64>) -> AbortedBatches {
+        let cut = self.all.iter().map(|records| TransactionRecords {
+            first: records.first.max(offsets.start),
+            end: records.end.min(offsets.end),
+            ..*records
+        });
+        let mut found: Vec<_> = cut.filter(|records| records.first < records.end).collect();
+        found.sort_unstable();
+        AbortedBatches(found)
+    }
+}
+
+impl AbortedBatches {
+    /// Whether the batch of this producer that ends at this offset is among them.
+    #[must_use]
+    pub fn contains(&self, producer: ProducerId, batch_end: u64) -> bool {
+        let next = self.0.partition_point(|records| (records.producer, records.end) < (producer, batch_end));
+        self.0.get(next).is_some_and(|records| records.producer == producer && records.first < batch_end)
+    }
+
+    /// Whether any of them may be in these offsets.
+    #[must_use]
+    pub fn overlaps(&self, offsets: &Range<u64>) -> bool {
+        self.0.iter().any(|records| records.first < offsets.end && offsets.start < records.end)
+    }
+
+    /// The offset after the last one. 0 if there are none.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.0.iter().map(|records| records.end).max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list() -> AbortedList {
+        let records = |(producer, first, end)| TransactionRecords { producer: ProducerId(producer), first, end, count: 1, bytes: 1 };
+        AbortedList { all: [(2, 3, 6), (1, 0, 9), (2, 20, 24)].map(records).into(), forgotten: 0 }
+    }
+
+    #[test]
+    fn only_batches_of_the_producer_within_its_transaction_are_aborted() {
+        let aborted = list().within(&(5..22));
+        let ends = |producer| (0..30).filter(|end| aborted.contains(ProducerId(producer), *end)).collect::<Vec<_>>();
+        assert_eq!([ends(1), ends(2), ends(3)], [vec![6, 7, 8, 9], vec![6, 21, 22], vec![]]);
+    }
+
+    #[test]
+    fn the_older_half_is_cleared_and_then_forgotten() {
+        let mut list = list();
+        assert_eq!([list.due_end(false), list.due_end(true)], [0, 9]);
+        list.forget_below(21);
+        assert_eq!((list.all().len(), list.forgotten()), (1, 9));
+    }
+}

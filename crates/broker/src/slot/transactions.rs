@@ -1,0 +1,261 @@
+//! A participant's side of transactions, as replicated state: which ones are open, and how far readers may read.
+
+use bytes::Bytes;
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ProducerId;
+use hcube_core::record::Batch;
+use serde::{Deserialize, Serialize};
+
+use super::aborted::{AbortedList, TransactionRecords};
+use super::partition::PartitionState;
+use super::{Applied, SlotStateMachine};
+use crate::command::PartitionId;
+use crate::transaction::{
+    IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
+};
+
+/// Maximum size in the encoded state: of a partition's transactions, and of an open one without its ID and its held batches.
+const USED_BYTES: usize = 130;
+const OPEN_BYTES: usize = 120;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    pub head: TransactionHead,
+    /// When it reached this partition, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// `None` if its records are held.
+    pub records: Option<TransactionRecords>,
+    pub held: Vec<Bytes>,
+    /// [`PartitionTransactions::settled_end`] among the records before its first one.
+    settled_before: u64,
+}
+
+/// A partition has this from its first transaction on.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PartitionTransactions {
+    /// Oldest first.
+    open: Vec<OpenTransaction>,
+    /// The offset after the last record that is committed, or belongs to no transaction.
+    settled_end: u64,
+    pub(super) aborted: AbortedList,
+}
+
+impl OpenTransaction {
+    fn state_bytes(&self) -> usize {
+        OPEN_BYTES + self.head.id.bytes() + self.held.iter().map(|batch| 4 + batch.len()).sum::<usize>()
+    }
+}
+
+impl PartitionTransactions {
+    pub(super) fn state_bytes(&self) -> usize {
+        USED_BYTES + self.open.iter().map(OpenTransaction::state_bytes).sum::<usize>()
+    }
+
+    fn begin(&mut self, head: &TransactionHead, since_ms: u64, records: Option<TransactionRecords>) {
+        assert!(self.open.iter().all(|open| open.head.id != head.id), "two open transactions of one ID");
+        let settled_before = self.settled_end;
+        self.open.push(OpenTransaction { head: head.clone(), since_ms, records, held: Vec::new(), settled_before });
+    }
+
+    /// Adds a batch that ends at this offset.
+    fn add(&mut self, batch: &Batch, end: u64) {
+        let producer = batch.producer().id;
+        let mut open = self.open.iter_mut().filter_map(|open| open.records.as_mut());
+        if let Some(records) = open.find(|records| records.producer == producer) {
+            records.end = end;
+            records.count += u64::from(batch.records_count());
+            records.bytes += batch.bytes().len() as u64;
+        } else if batch.messages_count() > 0 {
+            self.settled_end = end;
+        }
+    }
+
+    fn end(&mut self, id: &TransactionalId, commits: bool) {
+        let at = self.open.iter().position(|open| open.head.id == *id).expect("only open transactions end");
+        let Some(ended) = self.open.remove(at).records else { return };
+        if !commits {
+            return self.aborted.push(ended);
+        }
+        self.settled_end = self.settled_end.max(ended.end);
+        for later in self.open.iter_mut().filter(|open| open.records.is_some_and(|records| records.first >= ended.end)) {
+            later.settled_before = later.settled_before.max(ended.end);
+        }
+    }
+}
+
+impl PartitionState {
+    /// The open transactions, oldest first.
+    #[must_use]
+    pub fn open_transactions(&self) -> &[OpenTransaction] {
+        self.transactions().map_or(&[], |transactions| &transactions.open)
+    }
+
+    /// `None` if the partition has never had a transaction.
+    #[must_use]
+    pub fn aborted(&self) -> Option<&AbortedList> {
+        self.transactions().map(|transactions| &transactions.aborted)
+    }
+
+    /// Where the partition ends for a reader.
+    #[must_use]
+    pub fn end_for(&self, isolation: Isolation) -> u64 {
+        let Some(transactions) = self.transactions() else { return self.next_offset() };
+        let oldest = transactions.open.iter().find_map(|open| Some((open.records?.first, open.settled_before)));
+        let oldest = oldest.filter(|_| !failpoints::is_enabled(Failpoint::OpenRecordsRead));
+        let (stable, visible) = oldest.unwrap_or((self.next_offset(), transactions.settled_end));
+        let end = match isolation {
+            Isolation::Visible => visible,
+            Isolation::Committed => stable,
+            Isolation::Uncommitted => self.next_offset(),
+        };
+        end.max(self.log_start())
+    }
+
+    /// Where the partition ends for hcube's own readers.
+    #[must_use]
+    pub fn visible_end(&self) -> u64 {
+        self.end_for(Isolation::Visible)
+    }
+
+    /// `None` if the partition has never had a transaction.
+    #[must_use]
+    pub fn isolated_ends(&self) -> Option<IsolatedEnds> {
+        self.transactions()
+            .map(|_| IsolatedEnds { committed: self.end_for(Isolation::Committed), uncommitted: self.next_offset() })
+    }
+
+    /// The number of stored records in the open and aborted transactions that begin in these offsets.
+    pub(super) fn uncommitted_records(&self, offsets: &std::ops::Range<u64>) -> u64 {
+        let Some(transactions) = self.transactions() else { return 0 };
+        let cleared = self.compaction().marks.cleared;
+        let aborted = transactions.aborted.all().iter().filter(|records| records.first >= cleared);
+        let all = transactions.open.iter().filter_map(|open| open.records.as_ref()).chain(aborted);
+        all.filter(|records| offsets.contains(&records.first)).map(|records| records.count).sum()
+    }
+
+    /// Appends an admitted batch, see [`Self::push`].
+    pub(super) fn push_marked(&mut self, batch: &Batch, timestamp_ms: u64, index: u64, mark: Option<&TransactionMark>) {
+        let first = self.next_offset();
+        if let Some(TransactionMark::Begin(head)) = mark {
+            let producer = batch.producer().id;
+            assert_ne!(producer, ProducerId::NONE, "a transaction without a producer");
+            let records = TransactionRecords { producer, first, end: first, count: 0, bytes: 0 };
+            self.used_transactions().begin(head, timestamp_ms, Some(records));
+        }
+        self.push(batch, timestamp_ms, index);
+        let end = self.next_offset();
+        let Some(transactions) = self.transactions_mut() else { return };
+        transactions.add(batch, end);
+        if let Some(TransactionMark::End { id, commits }) = mark {
+            transactions.end(id, *commits);
+        }
+    }
+
+    fn used_transactions(&mut self) -> &mut PartitionTransactions {
+        if self.transactions().is_none() {
+            self.set_transactions(PartitionTransactions { settled_end: self.next_offset(), ..Default::default() });
+        }
+        self.transactions_mut().expect("set above")
+    }
+
+    fn hold(&mut self, head: &TransactionHead, time_ms: u64, batch: &Bytes) {
+        let transactions = self.used_transactions();
+        if transactions.open.iter().all(|open| open.head != *head) {
+            transactions.begin(head, time_ms, None);
+        }
+        // A copy, because the batch may share the memory of other entries.
+        let open = transactions.open.iter_mut().filter(|open| open.head == *head);
+        open.for_each(|open| open.held.push(Bytes::copy_from_slice(batch)));
+    }
+}
+
+impl SlotStateMachine {
+    /// The number of aborted transactions whose records this replica still has.
+    #[must_use]
+    pub fn aborted_count(&self) -> usize {
+        self.partitions.values().filter_map(PartitionState::aborted).map(|list| list.all().len()).sum()
+    }
+
+    /// The most that the first batch of a transaction in a partition adds to the encoded state.
+    pub(super) fn opening_bytes(&self, partition: PartitionId, head: &TransactionHead) -> usize {
+        let is_used = self.partition(partition).is_some_and(|state| state.transactions().is_some());
+        OPEN_BYTES + head.id.bytes() + if is_used { 0 } else { USED_BYTES }
+    }
+
+    /// The most that a command adds to the encoded state.
+    pub(super) fn transaction_bytes(&self, command: &TransactionCommand) -> usize {
+        match command {
+            TransactionCommand::Change { id, change, .. } => self.transactional_ids.added_bytes(id, change),
+            TransactionCommand::Hold { partition, head, batch, .. } => {
+                self.opening_bytes(*partition, head) + 4 + batch.len()
+            }
+            TransactionCommand::ForgetIdle { .. } | TransactionCommand::Discard { .. } => 0,
+        }
+    }
+
+    pub(super) fn apply_transaction(&mut self, index: u64, command: &TransactionCommand) -> Applied {
+        let ids = &mut self.transactional_ids;
+        match command {
+            TransactionCommand::Change { id, change, term, time_ms } => {
+                let before = ids.state_bytes_of(id);
+                let result = ids.apply(id, change, Serial { term: *term, index }, *time_ms);
+                self.state_bytes = self.state_bytes + ids.state_bytes_of(id) - before;
+                Applied::Transaction(result)
+            }
+            TransactionCommand::ForgetIdle { before_ms } => {
+                ids.forget_idle(*before_ms);
+                self.count_state_bytes();
+                Applied::Done
+            }
+            TransactionCommand::Hold { partition, head, time_ms, batch } => {
+                self.change_partition(*partition, |state| state.hold(head, *time_ms, batch))
+            }
+            TransactionCommand::Discard { partition, id } => {
+                self.change_partition(*partition, |state| state.used_transactions().end(id, false))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hcube_core::record::{BatchProducer, Record};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::transaction::ProducerEpoch;
+
+    proptest! {
+        /// Producer 0 has no transactions. A step publishes, commits or aborts.
+        #[test]
+        fn readers_reach_all_that_is_committed_and_nothing_else(steps in prop::collection::vec((0..4u8, 0..4u8), 0..60)) {
+            let mut state = PartitionState::default();
+            // For each offset, its producer while it is open, and whether it has a committed record.
+            let mut log: Vec<(Option<u8>, bool)> = Vec::new();
+            let mut visible = 0;
+            for (number, action) in steps {
+                let id = TransactionalId { scope: String::new(), name: number.to_string() };
+                let is_open = log.iter().any(|(open, _)| *open == Some(number));
+                if is_open && action >= 2 {
+                    let commits = action == 2;
+                    state.push_marked(&Batch::hole(1), 0, 0, Some(&TransactionMark::End { id, commits }));
+                    log.iter_mut().filter(|(open, _)| *open == Some(number)).for_each(|entry| *entry = (None, commits));
+                    log.push((None, false));
+                } else {
+                    let producer = BatchProducer { id: ProducerId(number.into()), ..BatchProducer::default() };
+                    let head = TransactionHead { id, serial: Serial { term: 0, index: 0 }, producer: ProducerEpoch::first(0) };
+                    let mark = (number > 0 && !is_open).then_some(TransactionMark::Begin(head));
+                    state.push_marked(&Batch::build(producer, &[Record::default()]).unwrap(), 0, 0, mark.as_ref());
+                    log.push((Some(number).filter(|number| *number > 0), number == 0));
+                }
+                let stable = log.iter().position(|(open, _)| open.is_some()).unwrap_or(log.len());
+                prop_assert_eq!(state.end_for(Isolation::Committed), stable as u64);
+                let end = usize::try_from(state.visible_end()).unwrap();
+                prop_assert!((visible..=stable).contains(&end) && (end == 0 || log[end - 1].1));
+                prop_assert!(stable < log.len() || log[end..].iter().all(|(_, is_committed)| !is_committed));
+                prop_assert_eq!(state.messages(&(0..u64::MAX)), log.iter().filter(|entry| entry.1).count() as u64);
+                visible = end;
+            }
+        }
+    }
+}
