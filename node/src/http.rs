@@ -28,6 +28,7 @@ pub(crate) mod router;
 mod subscribe;
 mod times;
 mod topics;
+mod transactions;
 mod upgrade;
 mod usage;
 mod watch;

@@ -25,6 +25,7 @@ mod request;
 mod sasl;
 mod settings;
 mod topics;
+mod transactions;
 mod validate;
 
 pub(crate) use connection::KafkaConnection;

@@ -18,6 +18,7 @@ mod compaction;
 mod groups;
 mod http;
 mod kafka_groups;
+mod transactions;
 
 pub(crate) use self::auth::AuthMetrics;
 use self::groups::GroupMetrics;
@@ -79,6 +80,7 @@ pub struct Metrics {
     requests_in_flight: Gauge,
     polls_shared: Counter,
     compaction: compaction::CompactionMetrics,
+    transactions: transactions::TransactionMetrics,
     links_up: Gauge,
     members: Family<StateLabel, Gauge>,
     members_draining: Gauge,
@@ -151,6 +153,7 @@ impl Metrics {
             requests_in_flight: Gauge::default(),
             polls_shared: Counter::default(),
             compaction: compaction::CompactionMetrics::default(),
+            transactions: transactions::TransactionMetrics::default(),
             links_up: Gauge::default(),
             members: Family::default(),
             members_draining: Gauge::default(),
@@ -196,6 +199,7 @@ impl Metrics {
         r.register_with_unit("records", "Size of live records in sorted files", Unit::Bytes, self.live_bytes.clone());
         r.register_with_unit("deleted_records", "Size of deleted records in sorted files; their space is freed when the files are merged", Unit::Bytes, self.dead_bytes.clone());
         self.compaction.register(r);
+        self.transactions.register(r);
         r.register("requests_in_flight", "Requests in flight, including forwarded ones", self.requests_in_flight.clone());
         r.register("polls_shared", "Polls answered with the data of another poll, instead of a request to the leader", self.polls_shared.clone());
         r.register("links_up", "Peers with an established link", self.links_up.clone());
@@ -248,6 +252,7 @@ impl Metrics {
         self.dead_bytes.set(i64::try_from(status.dead_bytes).unwrap_or(i64::MAX));
         self.requests_in_flight.set(gauge_value(status.calls));
         self.compaction.update(status);
+        self.transactions.update(status);
         self.polls_shared.inner().store(status.polls_shared, Ordering::Relaxed);
         self.links_up.set(gauge_value(status.links.len()));
         self.disk_full.set(status.disk_full.into());
@@ -343,6 +348,7 @@ fn error_label(error: &Error) -> &'static str {
         Error::TooManyGroups => "too-many-groups",
         Error::GroupFull => "group-full",
         Error::OutOfOrder { .. } => "out-of-order",
+        Error::Transaction(_) => "transaction",
         Error::Conflict => "conflict",
         Error::OldLeader => "old-leader",
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod append;
+pub(crate) mod atomic;
 pub(crate) mod audit;
 pub(crate) mod blocking;
 pub(crate) mod broker;
@@ -33,6 +34,7 @@ pub(crate) mod subscription;
 pub(crate) mod tests;
 pub(crate) mod topic_settings;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod whole_view;
 
 use std::collections::BTreeMap;
@@ -188,6 +190,7 @@ pub(crate) struct Service {
     pub plan_cache: PlanCache,
     pub whole_view: WholeViewCache,
     pub round_robin: RoundRobin,
+    pub atomic_ids: atomic::IdPool,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
     pub keys: keys::KeyIndexes,
@@ -209,6 +212,7 @@ impl Service {
             plan_cache: PlanCache::default(),
             whole_view: WholeViewCache::default(),
             round_robin: RoundRobin::default(),
+            atomic_ids: atomic::IdPool::default(),
             feeds: Feeds::new(FOLLOWED_PARTITIONS_MAX, config.chunk_bytes_max),
             read_cache: ReadCache::default(),
             keys: keys::KeyIndexes::new(config.key_bytes_max),

@@ -211,6 +211,7 @@ async fn a_cancelled_request_releases_its_resources() {
         wait_ms: 60_000,
         replica: None,
         leader: false,
+        isolation: Default::default(),
     });
     let waiting = handle.request(poll.clone(), 70_000);
     assert!(tokio::time::timeout(Duration::from_millis(100), waiting).await.is_err());
@@ -379,6 +380,7 @@ async fn poll_until_error(handle: &Handle, topic: &TopicRef, offset: u64) -> Err
         wait_ms: REQUEST_TIMEOUT_MS,
         replica: None,
         leader: true,
+        isolation: Default::default(),
     };
     loop {
         // Poll again, so that a request is pending when the drain ends.

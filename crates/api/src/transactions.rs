@@ -1,12 +1,15 @@
 //! Transactions: the atomic publish, and the list of those that are open.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hcube_core::record::Record;
 use hcube_core::topic::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Problem;
 use crate::json::NameSchema;
-use crate::messages::{ParsedMessage, PublishLimits, parse_lines};
+use crate::messages::{Headers, ParsedMessage, PublishLimits, parse_lines};
 use crate::query::{number, pairs, unknown_parameter};
 use crate::unicode::without_mark;
 
@@ -45,7 +48,10 @@ impl AtomicQuery {
     #[must_use]
     pub fn to_query(&self) -> String {
         let topic = self.topic.iter().map(|topic| format!("topic={topic}"));
-        let sequence = self.sequence.iter().map(|(publisher, sequence)| format!("publisher={publisher}&sequence={sequence}"));
+        let sequence = self
+            .sequence
+            .iter()
+            .map(|(publisher, sequence)| format!("publisher={publisher}&sequence={sequence}"));
         topic.chain(sequence).collect::<Vec<_>>().join("&")
     }
 
@@ -53,7 +59,11 @@ impl AtomicQuery {
     ///
     /// # Errors
     /// Those of [`parse_lines`]; `invalid-argument` and `invalid-name` for a line without a valid topic.
-    pub fn messages(&self, body: &[u8], limits: PublishLimits) -> Result<Vec<(Name, ParsedMessage)>, Problem> {
+    pub fn messages(
+        &self,
+        body: &[u8],
+        limits: PublishLimits,
+    ) -> Result<Vec<(Name, ParsedMessage)>, Problem> {
         #[derive(Deserialize)]
         struct WithTopic {
             topic: Option<String>,
@@ -64,7 +74,9 @@ impl AtomicQuery {
             let topic = match serde_json::from_slice(without_mark(text)) {
                 Ok(WithTopic { topic: Some(name) }) => name.parse().map_err(Problem::from),
                 Ok(WithTopic { topic: None }) => self.topic.clone().ok_or_else(|| {
-                    Problem::invalid("the message has no topic; add the field `topic`, or the parameter `topic` for all")
+                    Problem::invalid(
+                        "the message has no topic; add the field `topic`, or the parameter `topic` for all",
+                    )
                 }),
                 Err(_) => Err(Problem::invalid("`topic` must be a string")),
             };
@@ -72,6 +84,32 @@ impl AtomicQuery {
         };
         parse_lines(body, limits)?.into_iter().map(with_topic).collect()
     }
+}
+
+/// Encodes messages with their topics as the body of `POST /v1/publish`.
+#[must_use]
+pub fn encode_lines(messages: &[(Name, Record)]) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Line<'l> {
+        topic: &'l Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_base64: Option<String>,
+        headers: Headers,
+        value_base64: String,
+    }
+    let mut out = Vec::new();
+    for (topic, Record { key, headers, value }) in messages {
+        let key_base64 = key.as_ref().map(|key| STANDARD.encode(key));
+        let line = Line {
+            topic,
+            key_base64,
+            headers: Headers(headers.clone()),
+            value_base64: STANDARD.encode(value),
+        };
+        serde_json::to_writer(&mut out, &line).expect("messages can be encoded");
+        out.push(b'\n');
+    }
+    out
 }
 
 /// Response to `POST /v1/publish`: all messages are committed.
@@ -178,9 +216,22 @@ mod tests {
         assert_eq!(query.to_query(), text);
         let body = "\u{feff}{\"topic\":\"a\",\"value\":1}\r\n\n{\"value\":2}".as_bytes();
         let messages = query.messages(body, PublishLimits::default()).unwrap();
-        assert_eq!(messages.iter().map(|(topic, one)| (topic.as_str(), one.line)).collect::<Vec<_>>(), [("a", 1), ("b", 3)]);
+        assert_eq!(
+            messages.iter().map(|(topic, one)| (topic.as_str(), one.line)).collect::<Vec<_>>(),
+            [("a", 1), ("b", 3)]
+        );
         let problem = AtomicQuery::default().messages(body, PublishLimits::default()).unwrap_err();
         assert_eq!(problem.extra["line"], 3);
         assert!(AtomicQuery::parse("sequence=7").is_err());
+    }
+
+    #[test]
+    fn encoded_messages_are_parsed_as_they_were() {
+        let headers = vec![("a".to_owned(), vec![255].into())];
+        let messages = [Record { key: Some("".into()), headers, value: "\n".into() }, Record::default()];
+        let messages = messages.map(|record| ("t".parse().unwrap(), record));
+        let parsed =
+            AtomicQuery::default().messages(&encode_lines(&messages), PublishLimits::default()).unwrap();
+        assert_eq!(parsed.into_iter().map(|(topic, one)| (topic, one.record)).collect::<Vec<_>>(), messages);
     }
 }

@@ -18,6 +18,7 @@ fn publish() -> SlotCommand {
         base_offset: 1 << 40,
         timestamp_ms: 1_800_000_000_000,
         batch,
+        mark: None,
     }
 }
 

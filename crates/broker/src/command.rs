@@ -243,7 +243,9 @@ impl SlotCommand {
                 out.u8(9);
                 write_partition(&mut out, *partition);
                 let CompactionDecision { below, horizon, next_horizon, since_ms, clear_below } = *decision;
-                [below, horizon, next_horizon, since_ms, clear_below].into_iter().for_each(|number| out.u64(number));
+                [below, horizon, next_horizon, since_ms, clear_below]
+                    .into_iter()
+                    .for_each(|number| out.u64(number));
             }
             Self::Transaction(command) => {
                 out.u8(12);
@@ -266,7 +268,13 @@ impl SlotCommand {
                 let partition = read_partition(&mut reader)?;
                 let base_offset = reader.u64("base offset")?;
                 let timestamp_ms = reader.u64("timestamp")?;
-                return Ok(Self::Publish { partition, base_offset, timestamp_ms, batch: reader.rest(), mark });
+                return Ok(Self::Publish {
+                    partition,
+                    base_offset,
+                    timestamp_ms,
+                    batch: reader.rest(),
+                    mark,
+                });
             }
             2 => {
                 Self::Open { partition: read_partition(&mut reader)?, version: reader.u64("topics version")? }

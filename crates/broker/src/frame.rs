@@ -162,7 +162,7 @@ impl Frame {
             }
             8 => {
                 let (found, mut response): (_, ForwardedResponse) = decode_all(&reader.rest())?;
-                if let Ok(Answer::Pulled { ends, .. } | Answer::Partition { ends, .. }) = &mut response.result {
+                if let Ok(Answer::Pulled { ends, .. }) = &mut response.result {
                     *ends = Some(found);
                 }
                 Ok(Self::Response(response))

@@ -33,7 +33,7 @@ use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 pub use command::PartitionId;
 pub use frame::Frame;
 pub use merge::MergePolicy;
-pub use peer::{CompactionCounts, Peer, Status, recovered_in_epoch};
+pub use peer::{CompactionCounts, OldestTransaction, Peer, Status, recovered_in_epoch};
 pub use request::{Answer, Error, Reply, Request};
 
 use compaction::{CompactionStep, StepResult};

@@ -67,11 +67,11 @@ use coordinator::CoordinatedPartitions;
 use flush::FlushQueue;
 pub use force_recovery::recovered_in_epoch;
 use membership::MembershipState;
+pub use participant::OldestTransaction;
 use pipeline::Pipelines;
 use replica::{Leadership, SlotReplica};
 use retention::LogStartSearches;
 use staging::Staging;
-pub use participant::OldestTransaction;
 pub use status::Status;
 
 /// Longest delay in milliseconds before the commit index is sent to followers, if no new entries carry it.

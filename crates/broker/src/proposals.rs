@@ -11,7 +11,9 @@ use hcube_core::record::{Batch, BatchProducer};
 
 use crate::command::{PartitionId, SlotCommand};
 use crate::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
-use crate::transaction::{ProducerEpoch, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId};
+use crate::transaction::{
+    ProducerEpoch, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
+};
 
 /// Proposals of one leader in one term that are not applied yet.
 #[derive(Debug, Default)]
@@ -132,7 +134,12 @@ impl Proposals {
 
     /// The transaction of an ID that will be open in a partition after all proposals are applied.
     #[must_use]
-    pub fn membership(&self, slot: &SlotStateMachine, partition: PartitionId, id: &TransactionalId) -> Option<Membership> {
+    pub fn membership(
+        &self,
+        slot: &SlotStateMachine,
+        partition: PartitionId,
+        id: &TransactionalId,
+    ) -> Option<Membership> {
         if let Some((_, pending)) = self.transactions.get(&partition).and_then(|all| all.get(id)) {
             return *pending;
         }
@@ -148,16 +155,28 @@ impl Proposals {
 
     /// Whether the next batch of this producer would become part of a transaction.
     #[must_use]
-    pub fn has_transaction(&self, slot: &SlotStateMachine, partition: PartitionId, writer: ProducerId) -> bool {
+    pub fn has_transaction(
+        &self,
+        slot: &SlotStateMachine,
+        partition: PartitionId,
+        writer: ProducerId,
+    ) -> bool {
         let applied = slot.partition(partition).map_or(&[][..], |state| state.open_transactions());
-        let applied = applied.iter().filter(|open| open.records.is_some_and(|records| records.producer == writer));
+        let applied =
+            applied.iter().filter(|open| open.records.is_some_and(|records| records.producer == writer));
         let pending = self.transactions.get(&partition).into_iter().flat_map(BTreeMap::keys);
         let mut ids = applied.map(|open| &open.head.id).chain(pending);
         writer != ProducerId::NONE
             && ids.any(|id| self.membership(slot, partition, id).is_some_and(|open| open.writer == writer))
     }
 
-    fn change_transaction(&mut self, index: u64, partition: PartitionId, id: &TransactionalId, open: Option<Membership>) {
+    fn change_transaction(
+        &mut self,
+        index: u64,
+        partition: PartitionId,
+        id: &TransactionalId,
+        open: Option<Membership>,
+    ) {
         self.transactions.entry(partition).or_default().insert(id.clone(), (index, open));
     }
 
@@ -204,7 +223,9 @@ impl Proposals {
                         let open = Membership::new(head, batch.producer().id);
                         self.change_transaction(index, *partition, &head.id, Some(open));
                     }
-                    Some(TransactionMark::End { id, .. }) => self.change_transaction(index, *partition, id, None),
+                    Some(TransactionMark::End { id, .. }) => {
+                        self.change_transaction(index, *partition, id, None)
+                    }
                     None => {}
                 }
                 assert!(*timestamp_ms >= self.timestamp_ms, "proposed timestamps decrease");
@@ -220,7 +241,12 @@ impl Proposals {
             }
             (SlotCommand::ChangeTime(_), _) => self.time_change = Some(index),
             (SlotCommand::Transaction(TransactionCommand::Hold { partition, head, .. }), _) => {
-                self.change_transaction(index, *partition, &head.id, Some(Membership::new(head, ProducerId::NONE)));
+                self.change_transaction(
+                    index,
+                    *partition,
+                    &head.id,
+                    Some(Membership::new(head, ProducerId::NONE)),
+                );
             }
             (SlotCommand::Transaction(TransactionCommand::Discard { partition, id }), _) => {
                 self.change_transaction(index, *partition, id, None);
@@ -366,8 +392,13 @@ mod tests {
             let decision = self.proposals.check_batch(&self.slot, partition, batch, now_ms, false);
             if let PublishDecision::Append { base_offset, timestamp_ms } = decision {
                 let batch_bytes = batch.bytes().clone();
-                let command =
-                    SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch_bytes, mark: None };
+                let command = SlotCommand::Publish {
+                    partition,
+                    base_offset,
+                    timestamp_ms,
+                    batch: batch_bytes,
+                    mark: None,
+                };
                 self.propose(command, Some(batch));
             }
             decision

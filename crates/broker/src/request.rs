@@ -20,10 +20,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{GroupChange, PartitionId, PreviousRegistration};
 use crate::recovery::MetadataStatus;
-use crate::slot::{CompactionMarks, CompactionState, OpenTransaction, PublisherRegistration, TimeSpan, TransactionalIdState};
+use crate::slot::{
+    CompactionMarks, CompactionState, OpenTransaction, PublisherRegistration, TimeSpan, TransactionalIdState,
+};
 use crate::transaction::{
-    IsolatedEnds, Isolation, ProducerView, TransactionAnswer, TransactionChange, TransactionEnd, TransactionQuery, TransactionalId,
-    TransactionalPublish,
+    IsolatedEnds, Isolation, ProducerView, TransactionAnswer, TransactionChange, TransactionEnd,
+    TransactionQuery, TransactionalId, TransactionalPublish,
 };
 
 pub use error::Error;
@@ -385,7 +387,9 @@ impl Request {
             Self::FetchRecords { shard, .. } => *shard,
             Self::SlotOffsets { slot, .. } | Self::ListTransactions { slot, .. } => (*slot).into(),
             Self::Transact { id, .. } | Self::QueryTransaction { id, .. } => id.slot(meta.slots).into(),
-            Self::PublishInTransaction(publish) => slot_of(&publish.topic.name, publish.partition, meta.slots).into(),
+            Self::PublishInTransaction(publish) => {
+                slot_of(&publish.topic.name, publish.partition, meta.slots).into()
+            }
             Self::EndTransaction(end) => end.participant.slot.into(),
         }
     }
@@ -529,9 +533,6 @@ pub enum Answer {
         bytes: u64,
         leader: NodeId,
         replicas: Vec<ReplicaStatus>,
-        /// As in [`Answer::Pulled`].
-        #[serde(skip)]
-        ends: Option<IsolatedEnds>,
     },
     Publisher(PublisherRegistration),
     Consumed {
@@ -590,7 +591,7 @@ impl Answer {
     /// The ends of a partition that has had a transaction.
     #[must_use]
     pub fn ends(&self) -> Option<IsolatedEnds> {
-        if let Self::Pulled { ends, .. } | Self::Partition { ends, .. } = self { *ends } else { None }
+        if let Self::Pulled { ends, .. } = self { *ends } else { None }
     }
 
     /// Approximate size of the records in bytes, to allocate a buffer.

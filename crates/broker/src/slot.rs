@@ -36,7 +36,9 @@ pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};
 pub use progress::GroupProgress;
 pub use time::TimeCorrection;
 pub use time_index::TimeSpan;
-pub use transactional_ids::{CoordinatedTransaction, TransactionResult, TransactionalIdState, TransactionalIds};
+pub use transactional_ids::{
+    CoordinatedTransaction, TransactionResult, TransactionalIdState, TransactionalIds,
+};
 pub use transactions::OpenTransaction;
 
 /// Maximum size of a registration in the encoded state, without the name.
@@ -114,10 +116,18 @@ impl SlotStateMachine {
         // These know their size only afterwards.
         match command {
             SlotCommand::Consume { partition, group, rules, time_ms, changes } => {
-                return self.change_partition(*partition, |state| state.consume(index, *group, *rules, *time_ms, changes));
+                return self.change_partition(*partition, |state| {
+                    state.consume(index, *group, *rules, *time_ms, changes)
+                });
             }
             SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, mark } => {
-                return self.publish(index, *partition, *base_offset, *timestamp_ms, (batch, mark.as_deref()));
+                return self.publish(
+                    index,
+                    *partition,
+                    *base_offset,
+                    *timestamp_ms,
+                    (batch, mark.as_deref()),
+                );
             }
             SlotCommand::Transaction(command) => return self.apply_transaction(index, command),
             _ => {}
@@ -196,9 +206,7 @@ impl SlotStateMachine {
                 _ => (0, 0),
             },
             SlotCommand::Transaction(command) => (self.transaction_bytes(command), 0),
-            SlotCommand::LogStart { .. }
-            | SlotCommand::ChangeTime(_)
-            | SlotCommand::Compact { .. } => (0, 0),
+            SlotCommand::LogStart { .. } | SlotCommand::ChangeTime(_) | SlotCommand::Compact { .. } => (0, 0),
             SlotCommand::Open { partition, .. } => {
                 added(partition::PARTITION_BYTES, !self.partitions.contains_key(partition))
             }

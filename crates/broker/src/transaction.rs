@@ -110,7 +110,10 @@ pub enum TransactionChange {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionQuery {
     /// Returns the serial, if the producer has an open transaction with this participant.
-    Verify { producer: ProducerEpoch, participant: Participant },
+    Verify {
+        producer: ProducerEpoch,
+        participant: Participant,
+    },
     /// Returns the serial of the transaction that is open or ending.
     Serial,
     Describe,
@@ -186,19 +189,37 @@ pub struct TransactionHead {
 pub enum TransactionMark {
     Begin(TransactionHead),
     /// The batch is a marker: a hole of one offset, or the records that were held.
-    End { id: TransactionalId, commits: bool },
+    End {
+        id: TransactionalId,
+        commits: bool,
+    },
 }
 
 /// A command without an offset. Times are in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionCommand {
-    Change { id: TransactionalId, change: TransactionChange, term: u64, time_ms: u64 },
+    Change {
+        id: TransactionalId,
+        change: TransactionChange,
+        term: u64,
+        time_ms: u64,
+    },
     /// Removes the IDs that have no transaction, and were last used before this time.
-    ForgetIdle { before_ms: u64 },
+    ForgetIdle {
+        before_ms: u64,
+    },
     /// See [`TransactionalPublish::is_held`].
-    Hold { partition: PartitionId, head: TransactionHead, time_ms: u64, batch: Bytes },
+    Hold {
+        partition: PartitionId,
+        head: TransactionHead,
+        time_ms: u64,
+        batch: Bytes,
+    },
     /// Aborts held records.
-    Discard { partition: PartitionId, id: TransactionalId },
+    Discard {
+        partition: PartitionId,
+        id: TransactionalId,
+    },
 }
 
 /// Which records a reader sees.

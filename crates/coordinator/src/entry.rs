@@ -129,7 +129,11 @@ pub fn commit_records(id: &GroupId, commits: Vec<(TopicId, u16, Commit)>) -> Vec
 #[must_use]
 pub fn committed_partitions(id: &GroupId, record: &Record) -> Vec<(TopicId, u16)> {
     let entry = GroupEntry::from_record(record).ok().filter(|(group, _)| group == id);
-    entry.into_iter().flat_map(|(_, entry)| entry.commits).map(|(topic, partition, _)| (topic, partition)).collect()
+    entry
+        .into_iter()
+        .flat_map(|(_, entry)| entry.commits)
+        .map(|(topic, partition, _)| (topic, partition))
+        .collect()
 }
 
 impl GroupEntry {
@@ -165,7 +169,11 @@ impl GroupEntry {
         parts.extend(members.into_iter().map(|member| Self { members: [member].into(), ..Self::default() }));
         parts.push(Self { generation, classic, ..Self::default() });
         let commits = commits.chunks(ENTRY_COMMITS_MAX);
-        parts.extend(commits.map(|commits| Self { commits: commits.to_vec(), is_snapshot: self.is_snapshot, ..Self::default() }));
+        parts.extend(commits.map(|commits| Self {
+            commits: commits.to_vec(),
+            is_snapshot: self.is_snapshot,
+            ..Self::default()
+        }));
         parts.push(Self { unused_since_ms, ..Self::default() });
         parts.retain(|part| *part != Self::default());
         parts

@@ -360,12 +360,21 @@ impl CoordinatedGroup {
         self.check_growth(context, commits)
     }
 
-    fn check_committer(&mut self, context: &GroupContext<'_>, commits: &[(TopicId, u16, Commit)]) -> Result<(), GroupError> {
-        let checked = self.check_member(context, commits.iter().map(|(topic, partition, _)| (*topic, *partition)));
+    fn check_committer(
+        &mut self,
+        context: &GroupContext<'_>,
+        commits: &[(TopicId, u16, Commit)],
+    ) -> Result<(), GroupError> {
+        let checked =
+            self.check_member(context, commits.iter().map(|(topic, partition, _)| (*topic, *partition)));
         if failpoints::is_enabled(Failpoint::OffsetOfOldGeneration) { Ok(()) } else { checked }
     }
 
-    fn check_growth(&self, context: &GroupContext<'_>, commits: &[(TopicId, u16, Commit)]) -> Result<(), GroupError> {
+    fn check_growth(
+        &self,
+        context: &GroupContext<'_>,
+        commits: &[(TopicId, u16, Commit)],
+    ) -> Result<(), GroupError> {
         let (new, existing) = self.stored.growth(commits);
         let Headroom { for_new, for_existing } = context.headroom;
         if new > for_new || existing > for_existing { Err(GroupError::MemoryFull) } else { Ok(()) }

@@ -185,7 +185,10 @@ impl PartitionGroups {
             _ => {}
         }
         let is_leave = matches!(request, GroupRequest::Leave(_));
-        let shows_members = !matches!(request, GroupRequest::Commit(_) | GroupRequest::CheckCommit(_) | GroupRequest::Offsets(_));
+        let shows_members = !matches!(
+            request,
+            GroupRequest::Commit(_) | GroupRequest::CheckCommit(_) | GroupRequest::Offsets(_)
+        );
         let group = self.groups.entry(id.clone()).or_default();
         let member_bytes =
             |group: &CoordinatedGroup| if shows_members { group.member_bytes(&member.id) } else { 0 };

@@ -136,7 +136,10 @@ impl GroupCall {
     pub fn encode(&self, topic: TopicRef, partition: u16) -> Request {
         let is_read = matches!(
             self.request,
-            GroupRequest::Offsets(_) | GroupRequest::Describe | GroupRequest::List { .. } | GroupRequest::CheckCommit(_)
+            GroupRequest::Offsets(_)
+                | GroupRequest::Describe
+                | GroupRequest::List { .. }
+                | GroupRequest::CheckCommit(_)
         );
         Request::Coordinate { topic, partition, is_read, body: encode(self) }
     }

@@ -10,6 +10,7 @@ mod lifecycle;
 mod pipelined;
 mod publisher;
 mod subscriber;
+pub(crate) mod transactional;
 mod workers;
 
 use std::collections::BTreeMap;

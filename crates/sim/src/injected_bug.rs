@@ -63,7 +63,23 @@ impl InjectedBug {
     #[must_use]
     pub fn needs_transactions(self) -> bool {
         use Failpoint as F;
-        matches!(self.failpoint(), Some(F::OpenRecordsRead | F::OpenRecordsCompacted | F::AbortedKeysMapped | F::NoAbortedInSnapshots | F::UnclearedRecordsKept | F::CompleteBeforeMarkers | F::EndingNotResumed | F::EndIgnoresSerial | F::EndUnconfirmed | F::GrantSurvivesEnd | F::TimeoutKeepsEpoch | F::PreviousProducerForgotten))
+        matches!(
+            self.failpoint(),
+            Some(
+                F::OpenRecordsRead
+                    | F::OpenRecordsCompacted
+                    | F::AbortedKeysMapped
+                    | F::NoAbortedInSnapshots
+                    | F::UnclearedRecordsKept
+                    | F::CompleteBeforeMarkers
+                    | F::EndingNotResumed
+                    | F::EndIgnoresSerial
+                    | F::EndUnconfirmed
+                    | F::GrantSurvivesEnd
+                    | F::TimeoutKeepsEpoch
+                    | F::PreviousProducerForgotten
+            )
+        )
     }
 
     /// All bugs.

@@ -7,6 +7,7 @@ mod committed;
 mod committed_reads;
 mod configurations;
 mod leaders;
+pub(crate) mod ledger;
 mod members;
 mod metadata;
 mod offsets;

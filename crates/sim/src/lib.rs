@@ -24,5 +24,5 @@ mod streams;
 
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
-pub use report::{CompactionReport, RunReport};
-pub use scenario::{Scenario, run, run_compacted};
+pub use report::{CompactionReport, RunReport, TransactionReport};
+pub use scenario::{Scenario, run, run_compacted, run_transactional};

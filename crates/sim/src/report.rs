@@ -75,3 +75,18 @@ pub struct CompactionReport {
     /// Faults and storage events.
     pub events: EventCounters,
 }
+
+/// Statistics of a run with transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct TransactionReport {
+    /// Hash of all events. Equal for runs with the same seed.
+    pub trace: u64,
+    /// Transactions that were committed.
+    pub committed: u64,
+    /// All others.
+    pub aborted: u64,
+    /// Processes that another one has fenced.
+    pub fenced: u64,
+    /// Faults and storage events.
+    pub events: EventCounters,
+}

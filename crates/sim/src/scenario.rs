@@ -1,6 +1,8 @@
 //! A run: load with random faults, then recovery without faults, then a check of all acknowledged records.
 
+mod absence;
 mod compacted;
+mod transactional;
 
 use bytes::Bytes;
 use hcube_broker::request::{StartPosition, TopicRef};
@@ -23,6 +25,7 @@ use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
 pub use compacted::run_compacted;
+pub use transactional::run_transactional;
 
 /// Parameters of a run.
 #[derive(Debug, Clone)]

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hcube_core::failpoints::enable;
 use hcube_sim::injected_bug::InjectedBug;
-use hcube_sim::{Scenario, run, run_compacted};
+use hcube_sim::{Scenario, run, run_compacted, run_transactional};
 
 /// Number of seeds within which a bug must be found.
 const SEEDS: u64 = 300;
 
 /// The first seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
 fn find(bug: InjectedBug) -> Result<String, String> {
-    let fails = |seed, enabled| fails(seed, enabled, bug.needs_compaction());
+    let fails = |seed, enabled| fails(seed, enabled, bug);
     let found = (0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
     let (seed, failure) = found.ok_or_else(|| format!("not found in {SEEDS} seeds"))?;
     match fails(seed, None) {
@@ -23,11 +23,17 @@ fn find(bug: InjectedBug) -> Result<String, String> {
     }
 }
 
-fn fails(seed: u64, bug: Option<InjectedBug>, is_compacted: bool) -> Option<String> {
+fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Option<String> {
     let scenario = Scenario { bug, ..Scenario::from_seed(seed) };
     let outcome = catch_unwind(|| {
         enable(bug.and_then(InjectedBug::failpoint));
-        if is_compacted { run_compacted(&scenario).trace } else { run(&scenario).trace }
+        if scenario_of.needs_transactions() {
+            run_transactional(&scenario).trace
+        } else if scenario_of.needs_compaction() {
+            run_compacted(&scenario).trace
+        } else {
+            run(&scenario).trace
+        }
     });
     outcome.err().map(|failure| what(failure.as_ref()))
 }

@@ -4,7 +4,10 @@ use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hcube_sim::{CompactionReport, FaultKind, RunReport, Scenario, run, run_compacted};
+use hcube_sim::{
+    CompactionReport, FaultKind, RunReport, Scenario, TransactionReport, run, run_compacted,
+    run_transactional,
+};
 
 /// Default number of seeds. `HCUBE_SIM_SEEDS` overrides it.
 const SEEDS: u64 = 500;
@@ -174,11 +177,32 @@ fn compacted_topics_keep_their_tables_under_all_faults() {
 }
 
 #[test]
+fn transactions_are_atomic_under_all_faults() {
+    let reports = run_all(seeds() / 2, run_transactional);
+    let sum = |of: fn(&TransactionReport) -> u64| reports.iter().map(of).sum::<u64>();
+    let counts = [
+        ("commits", sum(|r| r.committed)),
+        ("aborts", sum(|r| r.aborted)),
+        ("fenced producers", sum(|r| r.fenced)),
+        ("steps of compactions", sum(|r| r.events.compaction_steps)),
+        ("batches received by restoring replicas", sum(|r| r.events.received_batches)),
+        ("crashes", sum(|r| r.events.crashes)),
+        ("full disks", sum(|r| r.events.full)),
+    ];
+    let listed = counts.map(|(name, count)| format!("{count} {name}"));
+    println!("transactions: {} seeds; {}", reports.len(), listed.join(", "));
+    for (name, count) in counts {
+        assert!(count > 0, "there were no {name}");
+    }
+}
+
+#[test]
 fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);
         assert_eq!(run(&scenario), run(&scenario));
         assert_eq!(run_compacted(&scenario), run_compacted(&scenario));
+        assert_eq!(run_transactional(&scenario), run_transactional(&scenario));
     }
     assert_ne!(
         run(&Scenario::from_seed(0)).trace,

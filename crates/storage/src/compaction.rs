@@ -125,7 +125,8 @@ impl<D: Disk> Storage<D> {
             }
             (None, mapped) => mapped.ok_or("the map of the keys is gone")?,
         };
-        let filter = Filter { mapped: &mapped, hasher: self.hasher, horizon: step.horizon, aborted: &step.aborted };
+        let filter =
+            Filter { mapped: &mapped, hasher: self.hasher, horizon: step.horizon, aborted: &step.aborted };
         let result = self.rewrite(step, &filter, &mut throttle).map_err(|error| error.to_string())?;
         *kept = result.continues_at.map(|_| mapped);
         Ok(result)
@@ -192,7 +193,11 @@ impl<D: Disk> Storage<D> {
         let end = if mapped.is_empty() { step.horizon } else { mapped.end };
         let mut result = StepResult { mapped_end: mapped.end, ..StepResult::default() };
         let (mut writer, mut written) = (None, 0);
-        for (chunk, file) in step.chunks.iter().filter(|(chunk, _)| chunk.first < end || step.aborted.overlaps(&(chunk.first..chunk.end))) {
+        for (chunk, file) in step
+            .chunks
+            .iter()
+            .filter(|(chunk, _)| chunk.first < end || step.aborted.overlaps(&(chunk.first..chunk.end)))
+        {
             if written >= step.bytes_max {
                 result.continues_at = Some(chunk.first);
                 break;

@@ -111,7 +111,8 @@ impl<D: Disk> Storage<D> {
     /// [`ReadError::Gone`] if batches were moved or deleted since the plan was made, [`ReadError::Failed`] if they are
     /// damaged.
     pub fn read(&self, plan: &ReadPlan) -> Result<Vec<StoredBatch>, ReadError> {
-        let mut result = ReadResult { plan, batches: Vec::new(), bytes: 0, records: 0, next: None, last_hole: None };
+        let mut result =
+            ReadResult { plan, batches: Vec::new(), bytes: 0, records: 0, next: None, last_hole: None };
         for source in &plan.sources {
             let has_more = match source {
                 BatchSource::Memory(batch) => result.push(batch.clone())?,
@@ -391,7 +392,11 @@ impl ReadResult<'_> {
         if let Some((base_offset, timestamp_ms)) = self.last_hole.filter(|_| filter.reports_last_hole) {
             let end = self.next.into_iter().chain(filter.end).min().unwrap_or_default();
             if let span @ 1.. = u32::try_from(end.saturating_sub(base_offset)).unwrap_or(u32::MAX) {
-                self.batches.push(StoredBatch { base_offset, timestamp_ms, batch: Batch::hole(span).bytes().clone() });
+                self.batches.push(StoredBatch {
+                    base_offset,
+                    timestamp_ms,
+                    batch: Batch::hole(span).bytes().clone(),
+                });
             }
         }
         self.batches
@@ -428,7 +433,9 @@ impl ReadResult<'_> {
         } else {
             u64::from(parsed.records_count()).saturating_sub(skipped)
         };
-        if (records == 0 && parsed.is_sparse()) || self.plan.filter.aborted.contains(parsed.producer().id, end) {
+        if (records == 0 && parsed.is_sparse())
+            || self.plan.filter.aborted.contains(parsed.producer().id, end)
+        {
             self.last_hole.get_or_insert((base_offset.max(self.plan.from), timestamp_ms));
             return Ok(true);
         }

@@ -81,6 +81,7 @@ fn plan(from: u64, sources: Vec<BatchSource>) -> ReadPlan {
         max_records,
         keeps_holes: false,
         sources,
+        filter: Default::default(),
     }
 }
 

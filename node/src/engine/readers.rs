@@ -164,6 +164,7 @@ mod tests {
                 max_records: 1,
                 keeps_holes: false,
                 sources: Vec::new(),
+                filter: Default::default(),
             };
             let queued_at = Instant::now().checked_sub(waited).unwrap();
             jobs.send(ReadJob::Read { token: ReadToken(token), plan, queued_at }).unwrap();

@@ -242,6 +242,8 @@ async fn dispatch(
             }
         }
         Operation::ListKafkaGroups => kafka_groups::list(&context).await,
+        Operation::PublishAtomically => return super::transactions::publish(&context, body).await,
+        Operation::ListTransactions => super::transactions::list(broker).await,
         Operation::ListKeys => super::keys::list(&context).await,
         Operation::GetKey => super::keys::get(&context).await,
         Operation::DeleteKey => super::keys::delete(&context).await,

@@ -112,5 +112,12 @@ fn partition(context: &RequestContext<'_>, topic: &Topic, request: &KeyRequest) 
 
 /// Only the leader is sure to have every acknowledged message.
 fn reader(context: &RequestContext<'_>, topic: Arc<Topic>) -> TopicReader {
-    TopicReader { broker: context.broker.clone(), topic, replica: None, leader: true, skips_deleted: true }
+    TopicReader {
+        broker: context.broker.clone(),
+        topic,
+        replica: None,
+        leader: true,
+        skips_deleted: true,
+        isolation: Default::default(),
+    }
 }

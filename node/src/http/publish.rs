@@ -18,7 +18,7 @@ use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
 
 /// Messages of 100 bytes need this many times the memory of their text while they are parsed and stored.
-const PARSED_RATIO: usize = 4;
+pub(super) const PARSED_RATIO: usize = 4;
 
 /// `POST /v1/topics/{topic}/messages`
 pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> Result<Response, ServeError> {

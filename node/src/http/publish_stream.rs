@@ -237,7 +237,7 @@ impl PublishStream {
             }
             batch => batch?,
         };
-        let appended = appender.append(&self.broker, &topic, publish.partition, batch, false)?;
+        let appended = appender.append(&self.broker, &topic, publish.partition, batch, false, None)?;
         Ok(async move {
             let appended = appended.await?;
             drop(resources);

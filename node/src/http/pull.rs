@@ -81,6 +81,7 @@ async fn serve(
             Start::Cursor(_) => !matches!(format, PullFormat::Batches | PullFormat::BatchStream),
             _ => true,
         },
+        isolation: Default::default(),
     };
     if format.is_subscription() {
         return subscribe::subscribe(context, reader, partitions, &start, (format, times), None).await;

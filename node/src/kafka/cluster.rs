@@ -15,18 +15,19 @@ use kacrab_protocol::generated::{
 };
 
 use super::error::{self, KafkaError};
-use super::groups;
 use super::names::{TopicKey, uuid};
 use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
+use super::{groups, transactions};
 use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
 use crate::service::connection::SharedAddress;
 use crate::service::member_status::MemberStates;
 
-/// The kind of a coordinator's key: the name of a consumer group.
+/// The kinds of a coordinator's key: the name of a consumer group, and a transactional ID.
 const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
 
 /// The id of the only broker of a client that reaches all peers at one address.
 const SHARED_ID: i32 = 0;
@@ -126,7 +127,7 @@ pub(super) async fn describe(
         ))
 }
 
-/// Finds the peer that coordinates a consumer group.
+/// Finds the peer that coordinates a consumer group or a transactional ID.
 pub(super) async fn find_coordinator(
     context: KafkaContext,
     request: FindCoordinatorRequestData,
@@ -136,14 +137,10 @@ pub(super) async fn find_coordinator(
     let keys = if version < 4 { vec![request.key] } else { request.coordinator_keys };
     let mut coordinators = Vec::with_capacity(keys.len());
     for key in keys {
-        let found = if request.key_type == GROUP {
-            coordinator(&context, &key).await
-        } else {
-            // The only code at which librdkafka stops trying.
-            Err((
-                ErrorCode::TransactionalIdAuthorizationFailed.into(),
-                "hcube has no transactions; remove the setting transactional.id".to_owned(),
-            ))
+        let found = match request.key_type {
+            GROUP => coordinator(&context, &key).await,
+            TRANSACTION => transaction_coordinator(&context, &key).await,
+            _ => Err((ErrorCode::InvalidRequest.into(), "hcube has no share groups".to_owned())),
         };
         let coordinator = Coordinator::default().with_key(key);
         coordinators.push(match found {
@@ -188,6 +185,25 @@ async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broke
         .map_err(|problem| unavailable(problem.detail.to_string()))?;
     let found = broker.handle.meta().members.get(&node).and_then(Broker::new);
     found.ok_or_else(|| unavailable("the coordinator has no address".to_owned()))
+}
+
+async fn transaction_coordinator(
+    context: &KafkaContext,
+    name: &KafkaString,
+) -> Result<Broker, (i16, String)> {
+    let unavailable = |detail: &str| (ErrorCode::CoordinatorNotAvailable.into(), detail.to_owned());
+    let id = context.broker.transactional_id(name.as_str()).map_err(|problem| match problem.code {
+        Code::NotReady => unavailable(&problem.detail),
+        _ => (transactions::code(&problem, false), problem.detail.to_string()),
+    })?;
+    if let Some(address) = &context.shared_address {
+        return Ok(Broker::shared(address));
+    }
+    let (_, vertex) =
+        context.broker.describe_transactional_id(id).await.map_err(|problem| unavailable(&problem.detail))?;
+    let found =
+        vertex.and_then(|vertex| context.broker.handle.meta().member_at(vertex).and_then(Broker::new));
+    found.ok_or_else(|| unavailable("the coordinator has no address"))
 }
 
 /// `topics` is `None` for all of them.

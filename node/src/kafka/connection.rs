@@ -21,7 +21,9 @@ use super::decoded_size;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
-use super::request::{ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions};
+use super::request::{
+    ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
+};
 use crate::service::Service;
 use crate::service::admission::{ClientConnection, RequestResources, Session};
 use crate::service::broker::BrokerClient;
@@ -175,7 +177,9 @@ impl KafkaConnection {
         }
         self.note(&request);
         let answer = match request.key {
-            ApiKey::ApiVersions => Some(request.response(|out, version| versions().write(out, version))),
+            ApiKey::ApiVersions => {
+                Some(request.response(|out, version| versions_for(version).write(out, version)))
+            }
             ApiKey::SaslHandshake => Some(login.choose_mechanism(&mut request)),
             ApiKey::SaslAuthenticate => {
                 let (bytes, is_logged_in) = login.authenticate(&mut request).await?;
@@ -303,6 +307,7 @@ fn has_turn(key: ApiKey) -> bool {
     matches!(
         key,
         ApiKey::OffsetCommit
+            | ApiKey::TxnOffsetCommit
             | ApiKey::OffsetDelete
             | ApiKey::OffsetFetch
             | ApiKey::JoinGroup

@@ -4,21 +4,23 @@ use std::io;
 
 use bytes::Bytes;
 use kacrab_protocol::generated::{
-    AlterConfigsRequestData, ApiKey, ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData,
-    CreateAclsRequestData, CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData,
-    DeleteGroupsRequestData, DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData,
-    DescribeClusterRequestData, DescribeConfigsRequestData, DescribeGroupsRequestData,
-    DescribeLogDirsRequestData, FetchRequestData, FindCoordinatorRequestData, HeartbeatRequestData,
-    IncrementalAlterConfigsRequestData, InitProducerIdRequestData, JoinGroupRequestData,
-    LeaveGroupRequestData, ListGroupsRequestData, ListOffsetsRequestData, MetadataRequestData,
-    OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData, SyncGroupRequestData,
+    AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterConfigsRequestData, ApiKey,
+    ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData, CreateAclsRequestData,
+    CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
+    DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData, DescribeClusterRequestData,
+    DescribeConfigsRequestData, DescribeGroupsRequestData, DescribeLogDirsRequestData,
+    DescribeProducersRequestData, DescribeTransactionsRequestData, EndTxnRequestData, FetchRequestData,
+    FindCoordinatorRequestData, HeartbeatRequestData, IncrementalAlterConfigsRequestData,
+    InitProducerIdRequestData, JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData,
+    ListOffsetsRequestData, ListTransactionsRequestData, MetadataRequestData, OffsetCommitRequestData,
+    OffsetDeleteRequestData, OffsetFetchRequestData, SyncGroupRequestData, TxnOffsetCommitRequestData,
 };
 
 use super::groups::{self, admin, classic, consumer};
 use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
-use super::{acls, cluster, fetch, log_dirs, offsets, produce, settings, topics};
+use super::{acls, cluster, fetch, log_dirs, offsets, produce, settings, topics, transactions};
 use crate::service::memory::Reservation;
 
 impl KafkaRequest {
@@ -59,7 +61,24 @@ impl KafkaRequest {
             ApiKey::CreateTopics => serve!(CreateTopicsRequestData, topics::create),
             ApiKey::DeleteTopics => serve!(DeleteTopicsRequestData, topics::delete),
             ApiKey::DeleteRecords => serve!(DeleteRecordsRequestData, offsets::delete_records),
-            ApiKey::InitProducerId => serve!(InitProducerIdRequestData, produce::init_producer),
+            ApiKey::InitProducerId => serve!(InitProducerIdRequestData, produce::init_producer, self.version),
+            ApiKey::AddPartitionsToTxn => {
+                serve!(AddPartitionsToTxnRequestData, transactions::add_partitions, self.version)
+            }
+            ApiKey::AddOffsetsToTxn => {
+                serve!(AddOffsetsToTxnRequestData { group_id }, transactions::add_offsets, self.version)
+            }
+            ApiKey::TxnOffsetCommit => {
+                serve!(TxnOffsetCommitRequestData { group_id }, groups::transactional::commit, self.version)
+            }
+            ApiKey::EndTxn => serve!(EndTxnRequestData, transactions::end, self.version),
+            ApiKey::ListTransactions => serve!(ListTransactionsRequestData, transactions::admin::list),
+            ApiKey::DescribeTransactions => {
+                serve!(DescribeTransactionsRequestData, transactions::admin::describe)
+            }
+            ApiKey::DescribeProducers => {
+                serve!(DescribeProducersRequestData, transactions::admin::describe_producers)
+            }
             ApiKey::DescribeConfigs => serve!(DescribeConfigsRequestData, settings::describe),
             ApiKey::IncrementalAlterConfigs => serve!(IncrementalAlterConfigsRequestData, settings::alter),
             ApiKey::AlterConfigs => serve!(AlterConfigsRequestData, settings::replace),

@@ -1,10 +1,12 @@
 //! Kafka's error codes.
 
+use hcube_api::keys::has_reason;
 use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
 use crate::service::caller::RESERVED_TOPIC;
+use crate::service::error::{TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
 
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
@@ -76,6 +78,8 @@ pub(super) fn read_code(problem: &Problem) -> i16 {
 /// `temporary` is the code after which clients repeat this kind of request.
 pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
     let code = match problem.code {
+        _ if has_reason(problem, UNKNOWN_TRANSACTIONAL_ID) => ErrorCode::InvalidProducerIdMapping,
+        _ if has_reason(problem, TRANSACTION_STATE) => ErrorCode::InvalidTxnState,
         Code::UnknownTopic | Code::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Code::TopicExists => ErrorCode::TopicAlreadyExists,
         Code::InvalidName => ErrorCode::InvalidTopicException,
@@ -129,13 +133,16 @@ pub(super) fn status(code: i16) -> u16 {
     use ErrorCode as Kafka;
     let code = match Kafka::from(code) {
         Kafka::SaslAuthenticationFailed => Code::Unauthorized,
-        Kafka::TopicAuthorizationFailed | Kafka::GroupAuthorizationFailed => Code::Forbidden,
+        Kafka::TopicAuthorizationFailed
+        | Kafka::GroupAuthorizationFailed
+        | Kafka::TransactionalIdAuthorizationFailed => Code::Forbidden,
         Kafka::UnknownTopicOrPartition | Kafka::UnknownTopicId => Code::UnknownTopic,
         Kafka::UnknownProducerId => Code::UnknownProducer,
         Kafka::GroupIdNotFound | Kafka::UnknownMemberId => Code::UnknownGroup,
         Kafka::TopicAlreadyExists => Code::TopicExists,
         Kafka::OutOfOrderSequenceNumber => Code::SequenceGap,
         Kafka::InvalidProducerEpoch
+        | Kafka::ProducerFenced
         | Kafka::IllegalGeneration
         | Kafka::RebalanceInProgress
         | Kafka::FencedInstanceId

@@ -7,6 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use hcube_api::Problem;
 use hcube_broker::request::StartPosition;
+use hcube_broker::transaction::Isolation;
 use hcube_core::meta::Topic;
 use hcube_core::record::kafka::set_append_time;
 use kacrab_protocol::generated::fetch_request::{FetchPartition, FetchRequestData};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
 use super::request::KafkaContext;
+use super::transactions;
 use crate::service::blocking::run_blocking;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::memory::Reservation;
@@ -37,6 +39,7 @@ type Fetched = Result<TopicChunk, KafkaError>;
 struct Position<'r> {
     wanted: &'r FetchPartition,
     topic: Result<Arc<Topic>, KafkaError>,
+    isolation: Isolation,
 }
 
 /// Reads the available records. Waits if they are fewer than the consumer wants.
@@ -45,11 +48,16 @@ pub(super) async fn fetch(
     request: FetchRequestData,
     memory: &mut Reservation,
 ) -> FetchResponseData {
+    let isolation = transactions::isolation(&context.broker, request.isolation_level);
     let mut positions = Vec::new();
     for topic in &request.topics {
         let key = TopicKey::new(topic.topic.clone(), topic.topic_id);
         let found = key.find(&context.broker, SUBSCRIBE).await;
-        positions.extend(topic.partitions.iter().map(|wanted| Position { wanted, topic: found.clone() }));
+        positions.extend(topic.partitions.iter().map(|wanted| Position {
+            wanted,
+            topic: found.clone(),
+            isolation,
+        }));
     }
     let bytes_max = request.max_bytes.clamp(1, RESPONSE_BYTES_MAX);
     let wait_ms = u32::try_from(request.max_wait_ms).unwrap_or_default().min(WAIT_MS_MAX);
@@ -132,7 +140,14 @@ async fn read(context: &KafkaContext, position: &Position<'_>, bytes_max: i32, w
     let bytes = position.wanted.partition_max_bytes.min(bytes_max);
     let limits = ReadLimits { records, bytes: u32::try_from(bytes).unwrap_or(1).max(1), wait_ms };
     let (broker, replica) = (context.broker.clone(), None);
-    let reader = TopicReader { broker, topic, replica, leader: false, skips_deleted: false };
+    let reader = TopicReader {
+        broker,
+        topic,
+        replica,
+        leader: false,
+        skips_deleted: false,
+        isolation: position.isolation,
+    };
     Ok(reader.read_stored(partition, from, limits).await?)
 }
 
@@ -172,11 +187,15 @@ async fn encode(
     };
     match encoded {
         Ok((chunk, records)) => {
-            let high_watermark = chunk.high_watermark.cast_signed();
-            data.with_high_watermark(high_watermark)
-                .with_last_stable_offset(high_watermark)
-                .with_log_start_offset(chunk.log_start.cast_signed())
-                .with_records(Some(records.into()))
+            // Aborted batches are left out, so consumers need no list of them.
+            data.with_high_watermark(
+                chunk.ends.map_or(chunk.high_watermark, |ends| ends.uncommitted).cast_signed(),
+            )
+            .with_last_stable_offset(
+                chunk.ends.map_or(chunk.high_watermark, |ends| ends.committed).cast_signed(),
+            )
+            .with_log_start_offset(chunk.log_start.cast_signed())
+            .with_records(Some(records.into()))
         }
         Err(error) => data
             .with_error_code(error.code(error::read_code))

@@ -4,6 +4,7 @@ pub(super) mod admin;
 pub(super) mod classic;
 pub(super) mod consumer;
 pub(super) mod offsets;
+pub(super) mod transactional;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use hcube_broker::Request as BrokerRequest;
 use hcube_broker::request::StartPosition;
+use hcube_broker::transaction::Isolation;
 use hcube_core::access::Verb;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
@@ -17,6 +18,7 @@ use kacrab_protocol::generated::{
 use super::error::{self, KafkaError};
 use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
+use super::transactions;
 use crate::service::broker::topic_ref;
 use crate::service::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::reader::partitions::read_concurrency;
@@ -37,6 +39,7 @@ const LATEST_TIERED: i64 = -5;
 
 pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData) -> ListOffsetsResponseData {
     let context = &context;
+    let isolation = transactions::isolation(&context.broker, request.isolation_level);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let name = &parse_name(&topic.name);
@@ -47,7 +50,7 @@ pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData)
         let concurrency = known.map_or(CONCURRENCY, |topic| read_concurrency(&meta.typed_settings(topic.id)));
         let lookups = topic.partitions.into_iter().map(|partition| async move {
             let found = match name {
-                Ok(name) => find(context, name, &partition).await,
+                Ok(name) => find(context, name, &partition, isolation).await,
                 Err(problem) => Err(problem.clone().into()),
             };
             let response = ListOffsetsPartitionResponse::default()
@@ -72,6 +75,7 @@ async fn find(
     context: &KafkaContext,
     name: &Name,
     wanted: &ListOffsetsPartition,
+    isolation: Isolation,
 ) -> Result<(i64, i64), KafkaError> {
     if wanted.timestamp < LATEST_TIERED {
         let detail = format!("there is no position {}", wanted.timestamp);
@@ -80,7 +84,7 @@ async fn find(
     let partition = partition_number(wanted.partition_index)?;
     let lookup = |topic| async move {
         let (broker, replica) = (context.broker.clone(), None);
-        let reader = TopicReader { broker, topic, replica, leader: true, skips_deleted: true };
+        let reader = TopicReader { broker, topic, replica, leader: true, skips_deleted: true, isolation };
         let offset = async |from| {
             let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
             Ok((chunk.from.cast_signed(), -1))
@@ -147,6 +151,7 @@ async fn delete_before(
             replica: None,
             leader: true,
             skips_deleted: true,
+            isolation: transactions::isolation(&context.broker, 0),
         };
         let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
         let before = chunk.from;

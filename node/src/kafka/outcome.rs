@@ -146,7 +146,7 @@ responses! { |response, outcome|
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         outcome.is_empty = partitions.all(|data| data.records.as_ref().is_none_or(|records| records.is_empty()));
     }
-    ListOffsetsResponseData | DeleteRecordsResponseData => {
+    ListOffsetsResponseData | DeleteRecordsResponseData | TxnOffsetCommitResponseData | DescribeProducersResponseData => {
         partitions!(outcome, response.topics, partitions, add_named(name));
     }
     MetadataResponseData => {
@@ -159,6 +159,12 @@ responses! { |response, outcome|
             outcome.add_topic(topic.error_code, &topic.name.clone().unwrap_or_default(), topic.topic_id);
         }
     }
+    AddPartitionsToTxnResponseData => {
+        for topic in &response.results_by_topic_v3_and_below {
+            topic.results_by_partition.iter().for_each(|result| outcome.add_named(result.partition_error_code, &topic.name));
+        }
+    }
+    DescribeTransactionsResponseData => { named!(outcome, response.transaction_states, transactional_id); }
     CreateTopicsResponseData => { named!(outcome, response.topics, name); }
     CreatePartitionsResponseData => { named!(outcome, response.results, name); }
     DescribeConfigsResponseData => { named!(outcome, response.results, resource_name); }
@@ -194,6 +200,7 @@ responses! { |response, outcome|
     }
     JoinGroupResponseData | SyncGroupResponseData | HeartbeatResponseData | LeaveGroupResponseData
     | ConsumerGroupHeartbeatResponseData | ListGroupsResponseData | InitProducerIdResponseData
+    | AddOffsetsToTxnResponseData | EndTxnResponseData | ListTransactionsResponseData
     | DescribeAclsResponseData | DescribeLogDirsResponseData | DescribeClusterResponseData => {
         outcome.add(response.error_code);
     }

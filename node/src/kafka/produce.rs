@@ -8,12 +8,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
+use hcube_broker::transaction::TransactionRef;
 use hcube_broker::{Answer, Request as BrokerRequest};
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::BatchProducer;
 use hcube_core::record::kafka::KafkaBatch;
 use hcube_core::topic::Name;
+use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     BatchIndexAndErrorMessage, ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData,
     PartitionProduceResponse, ProduceRequestData, ProduceResponseData, TopicProduceResponse,
@@ -22,6 +24,7 @@ use kacrab_protocol::generated::{
 use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
 use super::request::{KafkaContext, KafkaRequest};
+use super::transactions;
 use super::validate::{parse_batch, validate};
 use crate::service::append::{Appended, OrderedAppender, publish_target};
 use crate::service::broker::{BrokerClient, topic_ref};
@@ -43,6 +46,39 @@ pub(super) struct Upload {
 /// A topic with its settings.
 type Target = (Arc<Topic>, TypedSettings);
 
+/// From this version on, a batch adds its partition to its transaction.
+const JOINS_VERSION: i16 = 12;
+
+/// What a request says about its transaction.
+#[derive(Clone, Copy)]
+struct Transactional<'r> {
+    id: Option<&'r KafkaString>,
+    joins: bool,
+}
+
+impl Transactional<'_> {
+    /// The transaction of a batch, if it has one.
+    async fn of(
+        self,
+        broker: &BrokerClient,
+        topic: &Topic,
+        sent: &KafkaBatch,
+    ) -> Result<Option<TransactionRef>, KafkaError> {
+        if !sent.is_transactional() {
+            return Ok(None);
+        }
+        let id = self.id.ok_or_else(|| {
+            KafkaError::exactly(
+                ErrorCode::TransactionalIdAuthorizationFailed,
+                "the batch of a transaction needs a transactional ID",
+            )
+        })?;
+        let transaction = transactions::named(broker, id, sent.producer_id, sent.producer_epoch, self.joins)?;
+        broker.allow_transactions(topic).await?;
+        Ok(Some(transaction))
+    }
+}
+
 impl ProducerConnection {
     pub fn new() -> Self {
         Self { appender: OrderedAppender::new(), open_batches: Arc::default(), opened: Instant::now() }
@@ -56,6 +92,8 @@ impl ProducerConnection {
     ) -> kacrab_protocol::Result<Upload> {
         // No part of the frame is kept, so that the connection can read the next request into its buffer.
         let body = ProduceRequestData::read(&mut std::mem::take(&mut request.body), request.version)?;
+        let transactional =
+            Transactional { id: body.transactional_id.as_ref(), joins: request.version >= JOINS_VERSION };
         let mut topics = Vec::with_capacity(body.topic_data.len());
         for data in body.topic_data {
             let key = TopicKey::new(data.name.to_string().into(), data.topic_id);
@@ -73,8 +111,10 @@ impl ProducerConnection {
                         .map_err(Into::into);
                     for partition in data.partition_data {
                         let bytes = partition.records.unwrap_or_default();
-                        responses
-                            .push(self.send(broker, (name.clone(), partition.index), &target, bytes).await);
+                        responses.push(
+                            self.send(broker, (name.clone(), partition.index), &target, bytes, transactional)
+                                .await,
+                        );
                     }
                 }
                 Err(problem) => {
@@ -95,6 +135,7 @@ impl ProducerConnection {
         partition: (Name, i32),
         target: &Result<Target, KafkaError>,
         bytes: Bytes,
+        transactional: Transactional<'_>,
     ) -> BoxFuture<'static, PartitionProduceResponse> {
         let index = partition.1;
         let (producer, sent) = match parse_batch(&broker.caller, bytes) {
@@ -105,9 +146,13 @@ impl ProducerConnection {
         let has_sequence = producer.id != ProducerId::NONE;
         let open = has_sequence
             .then(|| self.open_batches().arrived(&partition, producer, sent.records_count(), now_ms));
-        let may_begin = open.is_some_and(|batch| batch.may_begin);
+        // With KIP-890, each transaction begins at sequence 0, and its producer does not expire.
+        let may_begin =
+            open.is_some_and(|batch| batch.may_begin) && !(sent.is_transactional() && transactional.joins);
         let appended = match target {
-            Ok(target) => self.append(broker, target, index, (producer, sent), may_begin).await,
+            Ok(target) => {
+                self.append(broker, target, index, (producer, sent), may_begin, transactional).await
+            }
             Err(problem) => Err(problem.clone()),
         };
         let connection = self.clone();
@@ -136,10 +181,12 @@ impl ProducerConnection {
         index: i32,
         (producer, sent): (BatchProducer, KafkaBatch),
         may_begin: bool,
+        transactional: Transactional<'_>,
     ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, KafkaError> {
         let partition = existing_partition(topic, index)?;
+        let transaction = transactional.of(broker, topic, &sent).await?;
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;
-        let appended = self.appender.append(broker, topic, partition, batch, may_begin)?;
+        let appended = self.appender.append(broker, topic, partition, batch, may_begin, transaction)?;
         let (broker, topic, has_append_times) =
             (broker.clone(), Arc::clone(topic), settings.has_append_times);
         Ok(async move {
@@ -214,18 +261,16 @@ async fn log_start(broker: &BrokerClient, topic: &Topic, partition: u16) -> Opti
     }
 }
 
-/// Gives a producer a random id, or the next epoch of the id that it has. An id needs no registration.
+/// Gives a producer a random id, or the next epoch of the id that it has. Without transactions, an id needs no registration.
 pub(super) async fn init_producer(
-    _context: KafkaContext,
+    context: KafkaContext,
     request: InitProducerIdRequestData,
+    version: i16,
 ) -> InitProducerIdResponseData {
-    let response = InitProducerIdResponseData::default();
-    if request.transactional_id.is_some() {
-        return response
-            .with_error_code(ErrorCode::UnsupportedVersion.into())
-            .with_producer_id(-1)
-            .with_producer_epoch(-1);
+    if let Some(id) = &request.transactional_id {
+        return transactions::init(&context.broker, id, &request, version).await;
     }
+    let response = InitProducerIdResponseData::default();
     match request.producer_epoch.checked_add(1) {
         Some(epoch) if request.producer_id >= 0 && epoch > 0 => {
             response.with_producer_id(request.producer_id).with_producer_epoch(epoch)

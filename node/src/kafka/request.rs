@@ -10,7 +10,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use hcube_api::Problem;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
-    ApiKey, ApiVersion, ApiVersionsResponseData, ErrorCode, RequestHeaderData, ResponseHeaderData,
+    ApiKey, ApiVersion, ApiVersionsResponseData, ErrorCode, FinalizedFeatureKey, RequestHeaderData,
+    ResponseHeaderData, SupportedFeatureKey,
 };
 use kacrab_protocol::version::{request_header_version, response_header_version};
 
@@ -27,7 +28,7 @@ use crate::service::ending::EndedRequest;
 ///
 /// Clients with old versions of librdkafka do not compress unless `Produce` and `SaslHandshake` begin at version 0. The earliest
 /// versions of `Produce` are therefore announced, but not served.
-const SERVED: [(ApiKey, i16, i16); 33] = [
+const SERVED: [(ApiKey, i16, i16); 40] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 17),
     (ApiKey::ListOffsets, 1, 10),
@@ -47,6 +48,10 @@ const SERVED: [(ApiKey, i16, i16); 33] = [
     (ApiKey::DeleteTopics, 1, 6),
     (ApiKey::DeleteRecords, 0, 2),
     (ApiKey::InitProducerId, 0, 5),
+    (ApiKey::AddPartitionsToTxn, 0, 3),
+    (ApiKey::AddOffsetsToTxn, 0, 4),
+    (ApiKey::EndTxn, 0, 5),
+    (ApiKey::TxnOffsetCommit, 0, 5),
     (ApiKey::DescribeAcls, 1, 3),
     (ApiKey::CreateAcls, 1, 3),
     (ApiKey::DeleteAcls, 1, 3),
@@ -59,10 +64,15 @@ const SERVED: [(ApiKey, i16, i16); 33] = [
     (ApiKey::IncrementalAlterConfigs, 0, 1),
     (ApiKey::OffsetDelete, 0, 0),
     (ApiKey::DescribeCluster, 0, 2),
+    (ApiKey::DescribeProducers, 0, 0),
+    (ApiKey::DescribeTransactions, 0, 0),
+    (ApiKey::ListTransactions, 0, 1),
     (ApiKey::ConsumerGroupHeartbeat, 0, 1),
     (ApiKey::ConsumerGroupDescribe, 0, 1),
 ];
 
+/// From this version on, the list of versions has features too.
+const FEATURES_VERSION: i16 = 3;
 /// Bytes of a header at most, with the name of the client.
 const HEADER_BYTES_MAX: usize = 4096;
 
@@ -204,6 +214,7 @@ impl KafkaRequest {
             ApiKey::Fetch => "kafka-fetch",
             ApiKey::Metadata => "kafka-metadata",
             ApiKey::ListOffsets => "kafka-list-offsets",
+            ApiKey::EndTxn => "kafka-end-transaction",
             ApiKey::SaslAuthenticate => "kafka-login",
             _ => "kafka-other",
         }
@@ -250,8 +261,23 @@ fn response(
     })
 }
 
-/// The versions that this peer serves.
-pub(super) fn versions() -> ApiVersionsResponseData {
+/// The versions that this peer serves. The feature makes clients use the transactions of KIP-890.
+pub(super) fn versions_for(version: i16) -> ApiVersionsResponseData {
+    if version < FEATURES_VERSION {
+        return versions();
+    }
+    let name = KafkaString::from_static("transaction.version");
+    let supported =
+        SupportedFeatureKey::default().with_name(name.clone()).with_min_version(1).with_max_version(2);
+    let finalized =
+        FinalizedFeatureKey::default().with_name(name).with_min_version_level(2).with_max_version_level(2);
+    versions()
+        .with_supported_features(vec![supported])
+        .with_finalized_features_epoch(0)
+        .with_finalized_features(vec![finalized])
+}
+
+fn versions() -> ApiVersionsResponseData {
     let versions = SERVED.iter().map(|(key, min, max)| {
         ApiVersion::default().with_api_key(*key as i16).with_min_version(*min).with_max_version(*max)
     });

@@ -135,6 +135,8 @@ pub(crate) fn operation_label(operation: Operation) -> &'static str {
         Operation::DescribeKafkaGroup => "describe-kafka-group",
         Operation::ResetKafkaGroup => "reset-kafka-group",
         Operation::DeleteKafkaGroup => "delete-kafka-group",
+        Operation::PublishAtomically => "publish-atomic",
+        Operation::ListTransactions => "list-transactions",
         Operation::ListKeys => "list-keys",
         Operation::GetKey => "get-key",
         Operation::DeleteKey => "delete-key",

@@ -9,6 +9,7 @@ use hcube_api::messages::{
     BatchAck, FailedPart, ParsedMessage, PublishAck, PublishRequest, unknown_partition,
 };
 use hcube_api::{Code, Problem};
+use hcube_broker::transaction::{TransactionRef, TransactionalPublish};
 use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
@@ -31,7 +32,7 @@ const CONCURRENCY: usize = 64;
 pub(crate) struct RoundRobin(AtomicU16);
 
 impl RoundRobin {
-    fn next(&self, partitions: u16) -> u16 {
+    pub fn next(&self, partitions: u16) -> u16 {
         self.0.fetch_add(1, Ordering::Relaxed) % partitions.max(1)
     }
 }
@@ -75,10 +76,11 @@ impl OrderedAppender {
         partition: u16,
         batch: Batch,
         may_begin_anywhere: bool,
+        transaction: Option<TransactionRef>,
     ) -> Result<impl Future<Output = Result<Appended, Problem>> + use<>, Problem> {
         check_partition(topic, partition)?;
         let connection = PublishConnection { id: self.0, may_begin_anywhere };
-        send(broker, topic, PartitionBatch { partition, batch }, Some(connection))
+        send(broker, topic, PartitionBatch { partition, batch }, Some(connection), transaction)
     }
 }
 
@@ -234,7 +236,7 @@ pub(crate) fn split(mut producer: BatchProducer, mut records: &[Record]) -> Resu
 
 /// Sends a batch to its leader, and waits until it is committed.
 async fn commit(broker: &BrokerClient, topic: &Topic, part: &PartitionBatch) -> Result<Appended, Problem> {
-    send(broker, topic, part.clone(), None)?.await
+    send(broker, topic, part.clone(), None, None)?.await
 }
 
 /// Sends a batch to its leader. The future ends when it is committed.
@@ -243,6 +245,7 @@ fn send(
     topic: &Topic,
     PartitionBatch { partition, batch }: PartitionBatch,
     connection: Option<PublishConnection>,
+    transaction: Option<TransactionRef>,
 ) -> Result<impl Future<Output = Result<Appended, Problem>> + use<>, Problem> {
     let (producer, meta) = (batch.producer().id, broker.handle.meta());
     broker.caller.check_producer(producer)?;
@@ -252,7 +255,19 @@ fn send(
     if !batch.is_kafka() && meta.may_have_holes(topic.id) {
         check_keys(topic, &meta.typed_settings(topic.id), partition, &batch)?;
     }
-    let request = Request::Publish { topic: topic_ref(topic), partition, batch };
+    let request = match transaction {
+        None => Request::Publish { topic: topic_ref(topic), partition, batch },
+        Some(transaction) => {
+            let publish = TransactionalPublish {
+                topic: topic_ref(topic),
+                partition,
+                batch,
+                transaction,
+                is_held: false,
+            };
+            Request::PublishInTransaction(Box::new(publish))
+        }
+    };
     let shard = request.shard(&meta);
     let reply = broker.handle.send(request, broker.timeout_ms, connection);
     let (broker, partitions) = (broker.clone(), topic.partitions);

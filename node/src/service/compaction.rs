@@ -20,14 +20,14 @@ use super::reader::{ReadLimits, TopicReader};
 /// Partitions that are described concurrently.
 const CONCURRENCY: usize = 32;
 
-/// `None` if the topic has never asked for compaction.
+/// `None` if the topic has never asked for compaction, and has had no transaction.
 pub(crate) fn mode(meta: &Meta, topic: &Topic) -> Option<CompactionMode> {
     let settings = meta.typed_settings(topic.id);
     match (settings.compacts, settings.may_have_holes) {
         (true, true) => Some(CompactionMode::On),
         (true, false) => Some(CompactionMode::Requested),
         (false, true) => Some(CompactionMode::Off),
-        (false, false) => None,
+        (false, false) => meta.has_transactions(topic.id).then_some(CompactionMode::Never),
     }
 }
 
@@ -35,7 +35,8 @@ impl BrokerClient {
     /// Whether some offsets of a topic may have no message.
     pub fn may_have_holes(&self, topic: &Topic) -> bool {
         let meta = self.handle.meta();
-        meta.feature_level >= feature::COMPACTION && meta.may_have_holes(topic.id)
+        meta.feature_level >= feature::COMPACTION
+            && (meta.may_have_holes(topic.id) || meta.has_transactions(topic.id))
     }
 
     /// The compaction of a partition, with its messages from an offset on. Call it only if there are holes, or [may be](Self::may_have_holes).
@@ -74,6 +75,7 @@ impl BrokerClient {
             replica: None,
             leader: true,
             skips_deleted: true,
+            isolation: Default::default(),
         };
         let limits = ReadLimits { records: u32::MAX, bytes: COUNTED_BYTES_MAX, wait_ms: 0 };
         let chunk = reader.read_stored(partition, StartPosition::Offset(offsets.start), limits).await.ok()?;
@@ -82,7 +84,7 @@ impl BrokerClient {
             as u64)
     }
 
-    /// The compaction of a topic, if it has ever asked for one. Partitions whose leader does not respond in time are unknown.
+    /// The compaction of a topic, if it has a [`mode`]. Partitions whose leader does not respond in time are unknown.
     pub async fn topic_compaction(&self, topic: &Topic, timeout_ms: u32) -> Option<TopicCompaction> {
         let mode = mode(&self.handle.meta(), topic)?;
         let (broker, count) = (

@@ -5,6 +5,7 @@ mod change;
 use hcube_api::messages::BatchAck;
 use hcube_api::topics::RetentionPolicy;
 use hcube_api::{Code, Problem};
+use hcube_broker::transaction::TransactionError;
 use hcube_broker::{Answer, Error};
 use hcube_core::topic::Name;
 
@@ -19,6 +20,10 @@ const DISK_RETRY_MS: u64 = 5_000;
 
 /// The member of a problem that marks a change of settings which another one has overtaken.
 pub(crate) const CONFLICT: &str = "conflict";
+
+/// The member `reason` of problems that only transactions have.
+pub(crate) const UNKNOWN_TRANSACTIONAL_ID: &str = "unknown-transactional-id";
+pub(crate) const TRANSACTION_STATE: &str = "transaction-state";
 
 /// The kind of a request, as far as the problem for an unknown outcome depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +74,17 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
         Error::Overloaded => as_is(Code::Overloaded).retry_after_ms(ELECTION_RETRY_MS),
         Error::Conflict => as_is(Code::Overloaded).with(CONFLICT, true).retry_after_ms(ELECTION_RETRY_MS),
         Error::DiskFull => as_is(Code::DiskFull).retry_after_ms(DISK_RETRY_MS),
+        Error::Transaction(refusal) => match refusal {
+            TransactionError::UnknownId => {
+                as_is(Code::UnknownProducer).with("reason", UNKNOWN_TRANSACTIONAL_ID)
+            }
+            TransactionError::Fenced => as_is(Code::Fenced),
+            TransactionError::InvalidState => as_is(Code::InvalidArgument).with("reason", TRANSACTION_STATE),
+            TransactionError::Busy | TransactionError::TooManyOpen => {
+                as_is(Code::Overloaded).retry_after_ms(RETRY_AFTER_MS)
+            }
+            TransactionError::TooManyIds | TransactionError::TooLarge => as_is(Code::LimitReached),
+        },
         Error::Change(refusal) => change::problem(refusal),
         Error::Read(_) => {
             // The error names local files, so it goes to the log and not to the client.

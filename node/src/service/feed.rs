@@ -261,6 +261,7 @@ mod tests {
             from,
             batches: Vec::new(),
             high_watermark: 0,
+            ends: None,
             log_start: 0,
             path: Vec::new(),
         }

@@ -1,5 +1,6 @@
 //! Sends requests for the consumer groups of Kafka clients to their coordinators, along the links.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -7,14 +8,16 @@ use futures_util::future::try_join_all;
 use hcube_api::topics::{CreateTopic, Partitions};
 use hcube_api::{Code, Problem};
 use hcube_broker::coordinator::BODY_BYTES_MAX;
+use hcube_broker::transaction::{Participant, TransactionRef, TransactionalPublish};
 use hcube_broker::{Answer, Request};
-use hcube_coordinator::entry::Commit;
+use hcube_coordinator::entry::{Commit, commit_records, committed_partitions};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupView, MemberRef, decode};
 use hcube_core::feature;
-use hcube_core::ids::{NodeId, Vertex};
+use hcube_core::ids::{NodeId, TopicId, Vertex};
 use hcube_core::meta::Topic;
+use hcube_core::record::{Batch, BatchProducer};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, kafka_groups_topic, slot_of};
 
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
@@ -186,6 +189,46 @@ impl BrokerClient {
             Answer::Partition { leader, .. } => Ok(leader),
             other => Err(unexpected_answer(&other)),
         }
+    }
+
+    /// The partition of a group, as a participant of transactions.
+    ///
+    /// # Errors
+    /// Those of the creation of the groups' topic.
+    pub async fn group_participant(&self, group: &GroupId) -> Result<Participant, Problem> {
+        Ok(self.participant(&*self.groups_topic().await?, group.partition()))
+    }
+
+    /// Adds offsets to a transaction. The group has them when that commits.
+    ///
+    /// # Errors
+    /// Those of the transaction, and of the leader of the group's partition.
+    pub async fn hold_offsets(
+        &self,
+        group: &GroupId,
+        commits: Vec<(TopicId, u16, Commit)>,
+        transaction: TransactionRef,
+    ) -> Result<(), Problem> {
+        let (topic, partition) = (topic_ref(&*self.groups_topic().await?), group.partition());
+        let batch = Batch::build(BatchProducer::default(), &commit_records(group, commits))?;
+        let publish = TransactionalPublish { topic, partition, batch, transaction, is_held: true };
+        self.request(Request::PublishInTransaction(Box::new(publish))).await.map(drop)
+    }
+
+    /// The partitions in which an open transaction may change the offset of a group.
+    ///
+    /// # Errors
+    /// Those of the leader of the group's partition.
+    pub async fn unstable_partitions(&self, group: &GroupId) -> Result<BTreeSet<(TopicId, u16)>, Problem> {
+        let (open, _) =
+            self.open_transactions(&*self.groups_topic().await?, group.partition(), false).await?;
+        let mut partitions = BTreeSet::new();
+        for batch in open.into_iter().flat_map(|open| open.held) {
+            partitions.extend(
+                Batch::parse(batch)?.records()?.iter().flat_map(|record| committed_partitions(group, record)),
+            );
+        }
+        Ok(partitions)
     }
 
     /// The topic of all groups. Its first use creates it.

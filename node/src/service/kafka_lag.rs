@@ -135,6 +135,7 @@ fn leader_reader(broker: &BrokerClient, topic: &Arc<Topic>) -> TopicReader {
         replica: None,
         leader: true,
         skips_deleted: true,
+        isolation: Default::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use hcube_api::messages::frames::{BatchFrame, HEADER_BYTES};
 use hcube_api::messages::{Message, PullQuery};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{Pull, StartPosition, StoredBatch};
+use hcube_broker::transaction::{IsolatedEnds, Isolation};
 use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
@@ -32,6 +33,7 @@ pub(crate) struct TopicReader {
     /// Whether a read from an offset that was deleted continues with the first stored record. Otherwise it fails, because
     /// the client wants this record, or must learn that it missed some.
     pub skips_deleted: bool,
+    pub isolation: Isolation,
 }
 
 /// Limits of one read.
@@ -50,7 +52,10 @@ pub(crate) struct TopicChunk {
     /// The offset at which the read began. The first batch may begin before it.
     pub from: u64,
     pub batches: Vec<StoredBatch>,
+    /// Where the partition ends for this reader.
     pub high_watermark: u64,
+    /// Only if the partition has had a transaction.
+    pub ends: Option<IsolatedEnds>,
     /// The first offset that is not deleted. Peers of feature level 1 return complete batches, which may begin before it.
     pub log_start: u64,
     pub path: Vec<Vertex>,
@@ -112,6 +117,7 @@ impl TopicReader {
             max_bytes: limits.bytes,
             wait_ms: limits.wait_ms,
             replica: self.replica,
+            isolation: self.isolation,
             // Followers would only redirect the read.
             leader: self.leader
                 || (self.replica.is_none() && self.broker.handle.meta().may_have_holes(self.topic.id)),
@@ -120,8 +126,8 @@ impl TopicReader {
         let BrokerReply { answer, path } =
             self.broker.request_with(Request::Pull(pull), RequestKind::Other, timeout_ms).await?;
         match answer {
-            Answer::Pulled { from, batches, high_watermark, log_start } => {
-                Ok(TopicChunk { partition, from, batches, high_watermark, log_start, path })
+            Answer::Pulled { from, batches, high_watermark, log_start, ends } => {
+                Ok(TopicChunk { partition, from, batches, high_watermark, ends, log_start, path })
             }
             other => Err(unexpected_answer(&other)),
         }
@@ -313,7 +319,8 @@ mod tests {
             [3, 6].map(|base_offset| StoredBatch { base_offset, timestamp_ms: 5, batch: batch.clone() });
         for (log_start, first) in [(0, 3), (3, 3), (4, 4), (5, 5)] {
             let (batches, path) = (batches.to_vec(), Vec::new());
-            let chunk = TopicChunk { partition: 0, from: 5, batches, high_watermark: 9, log_start, path };
+            let chunk =
+                TopicChunk { partition: 0, from: 5, batches, high_watermark: 9, ends: None, log_start, path };
             let frames = chunk.frames().unwrap();
             assert_eq!((frames[0].base_offset, frames[0].end(), frames[1].base_offset), (first, 6, 6));
             let offsets: Vec<u64> = chunk.messages().unwrap().iter().map(|message| message.offset).collect();

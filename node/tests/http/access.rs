@@ -35,7 +35,7 @@ fn required(endpoint: &Endpoint) -> Required {
     use Operation as Op;
     match endpoint.operation {
         Op::Health | Op::Ready | Op::Metrics | Op::OpenApi => Required::Nothing,
-        // Each batch of a publish stream is checked.
+        // Each batch of a publish stream is checked, and each topic of an atomic publish.
         Op::PublishStream
         | Op::ListTopics
         | Op::RegisterPublisher
@@ -43,6 +43,8 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListDisks
+        | Op::PublishAtomically
+        | Op::ListTransactions
         | Op::ListKafkaGroups
         | Op::ListKafkaCommits
         | Op::ExchangeToken

@@ -291,6 +291,7 @@ pub async fn pull(
         wait_ms: 0,
         replica,
         leader: replica.is_none(),
+        isolation: Default::default(),
     });
     match handle.request(request, REQUEST_TIMEOUT_MS).await.result {
         Ok(Answer::Pulled { batches, high_watermark, .. }) => Ok((batches, high_watermark)),

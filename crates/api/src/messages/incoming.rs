@@ -41,7 +41,7 @@ pub struct IncomingMessage<'a> {
     pub offset: Option<u64>,
     /// Timestamp of a pulled message; ignored. The published message gets the time at which it is stored.
     pub timestamp_ms: Option<u64>,
-    /// Topic of a pulled message; ignored.
+    /// Topic of a pulled message; ignored. An atomic publish sends the message to this topic.
     pub topic: Option<String>,
 }
 

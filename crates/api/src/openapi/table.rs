@@ -5,6 +5,7 @@ mod groups;
 mod kafka_groups;
 mod keys;
 mod messages;
+mod transactions;
 
 use http::Method;
 use schemars::{Schema, SchemaGenerator, json_schema};

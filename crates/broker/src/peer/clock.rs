@@ -292,7 +292,7 @@ mod tests {
             let batch = Batch::build(BatchProducer::default(), &[Record::default()]).unwrap().bytes().clone();
             slot.apply(
                 offset + 2,
-                &SlotCommand::Publish { partition, base_offset: offset, timestamp_ms, batch },
+                &SlotCommand::Publish { partition, base_offset: offset, timestamp_ms, batch, mark: None },
             );
         }
         assert_eq!(before_pause(&slot, TODAY_MS + DAY_MS + MINUTE_MS), TODAY_MS + MINUTE_MS);

@@ -14,7 +14,9 @@ use super::replica::SlotReplica;
 use crate::Action;
 use crate::command::{PartitionId, SlotCommand};
 use crate::compaction::{CompactionStep, StepResult};
-use crate::slot::{AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, DecisionTime, PartitionState};
+use crate::slot::{
+    AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, DecisionTime, PartitionState,
+};
 
 /// A leader keeps all tombstones for this many ticks after it has sent records to a replica, which would have to start again.
 const HOLD_TICKS: u64 = 40;
@@ -92,7 +94,8 @@ impl Pass {
             horizon = decision.below.saturating_sub(1);
         }
         let clear_below = decision.clear_below;
-        let aborted = state.aborted().map(|list| list.within(&(marks.cleared..clear_below))).unwrap_or_default();
+        let aborted =
+            state.aborted().map(|list| list.within(&(marks.cleared..clear_below))).unwrap_or_default();
         let next = if dirty.is_empty() && aborted.end() == 0 { marks.purged } else { 0 };
         Self { key, state_id, dirty, is_mapped: false, horizon, aborted, clear_below, next, file: None }
     }
@@ -169,10 +172,14 @@ impl Peer {
         let holds_horizon = replica.records_sent_tick.is_some_and(|tick| self.ticks < tick + HOLD_TICKS);
         let is_crowded = replica.slot.aborted_count() > self.config.aborted_max;
         let decide = |(partition, state): (PartitionId, &PartitionState)| {
-            let rules = self.meta.may_have_holes(partition.0).then(|| CompactionRules::of(self.meta.annotations(partition.0)));
+            let rules = self
+                .meta
+                .may_have_holes(partition.0)
+                .then(|| CompactionRules::of(self.meta.annotations(partition.0)));
             let before = state.compaction().decision;
             let by_key = rules.flatten().zip(time);
-            let mut decision = by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));
+            let mut decision =
+                by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));
             decision.clear_below = decision.clear_below.max(state.decide_clearing(is_crowded));
             (decision != before).then_some(SlotCommand::Compact { partition, decision })
         };

@@ -174,9 +174,7 @@ impl Peer {
             (
                 Origin::Client(_) | Origin::Peer(..),
                 Request::Coordinate { is_read: false, .. } | Request::Transact { .. },
-            )
-                if self.now.mono_ms < self.coordinated.backlog_until_ms =>
-            {
+            ) if self.now.mono_ms < self.coordinated.backlog_until_ms => {
                 Err(if call.is_forwarded() { Error::NotLeader(None) } else { Error::Overloaded }.into())
             }
             _ => Ok(()),

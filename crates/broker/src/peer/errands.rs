@@ -33,7 +33,12 @@ impl Peer {
     /// Starts an errand with a number from [`super::calls::Calls::new_id`]. It may end before this function returns.
     pub(super) fn start_errand(&mut self, shard: ShardId, number: u64, errand: Errand, request: Request) {
         self.errands.0.insert(number, (shard, errand));
-        self.start_call(Call::new(Origin::Errand(number), request, self.now.mono_ms + TIMEOUT_MS, vec![self.vertex]));
+        self.start_call(Call::new(
+            Origin::Errand(number),
+            request,
+            self.now.mono_ms + TIMEOUT_MS,
+            vec![self.vertex],
+        ));
     }
 
     pub(super) fn errand_done(&mut self, number: u64, result: Result<Answer, Error>) {

@@ -321,7 +321,9 @@ impl Peer {
         }
         match &call.request {
             Request::Pull(_) => self.pull(id, shard),
-            Request::Publish { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_) => self.retry_now(id),
+            Request::Publish { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_) => {
+                self.retry_now(id)
+            }
             Request::Coordinate { .. } => self.coordinate(id),
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
@@ -371,13 +373,19 @@ impl Peer {
                 Ok(Answer::SlotOffsets(partitions.iter().copied().map(range).collect()))
             }
             Request::QueryTransaction { id, query } => self.query_transaction(shard, id, query),
-            Request::ListTransactions { scope, has_idle, .. } => self.list_transactions(shard, scope.as_deref(), *has_idle),
+            Request::ListTransactions { scope, has_idle, .. } => {
+                self.list_transactions(shard, scope.as_deref(), *has_idle)
+            }
             Request::OpenTransactions { topic, partition, has_producers } => {
                 self.check_exists(topic, *partition)?;
-                let state = self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
+                let state =
+                    self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
                 Ok(Answer::OpenTransactions {
                     open: state.map(|state| state.open_transactions().to_vec()).unwrap_or_default(),
-                    producers: state.filter(|_| *has_producers).map(PartitionState::producer_views).unwrap_or_default(),
+                    producers: state
+                        .filter(|_| *has_producers)
+                        .map(PartitionState::producer_views)
+                        .unwrap_or_default(),
                 })
             }
             other => unreachable!("no confirmation requested for {other:?}"),
@@ -390,6 +398,6 @@ impl Peer {
         let (log_start, high_watermark, bytes) = state
             .map_or((0, 0, 0), |state| (state.log_start(), state.visible_end(), state.remaining_bytes()));
         let (leader, replicas) = (self.node, self.replica_states(shard));
-        Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas, ends: state.and_then(PartitionState::isolated_ends) })
+        Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas })
     }
 }

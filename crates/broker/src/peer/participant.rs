@@ -20,9 +20,9 @@ use crate::proposals::PublishDecision;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{OpenTransaction, PartitionState};
 use crate::transaction::{
-    Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionCommand, TransactionEnd,
-    TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef, TransactionalId,
-    TransactionalPublish,
+    Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionCommand,
+    TransactionEnd, TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef,
+    TransactionalId, TransactionalPublish,
 };
 
 /// Transactions that are open in one partition.
@@ -48,8 +48,7 @@ struct JoinGrant {
 pub struct OldestTransaction {
     pub id: TransactionalId,
     pub partition: PartitionId,
-    /// Milliseconds since 1970.
-    pub since_ms: u64,
+    pub age_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -98,8 +97,12 @@ impl Peer {
         let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
         let writer = batch.producer().id;
         let joining = match &call.request {
-            Request::PublishInTransaction(_) if writer == ProducerId::NONE => return refused(TransactionError::InvalidState),
-            Request::PublishInTransaction(publish) => self.joining(shard, partition, &publish.transaction, writer)?,
+            Request::PublishInTransaction(_) if writer == ProducerId::NONE => {
+                return refused(TransactionError::InvalidState);
+            }
+            Request::PublishInTransaction(publish) => {
+                self.joining(shard, partition, &publish.transaction, writer)?
+            }
             _ => Joining::Member(None),
         };
         // Replicas would add it to the transaction that its producer has open.
@@ -121,7 +124,11 @@ impl Peer {
         let open = replica.proposals.membership(&replica.slot, partition, id);
         if let Some(open) = open.filter(|open| open.producer == *producer) {
             let is_same = open.writer == writer;
-            return if is_same { Ok(Joining::Member(Some(open.serial))) } else { refused(TransactionError::InvalidState) };
+            return if is_same {
+                Ok(Joining::Member(Some(open.serial)))
+            } else {
+                refused(TransactionError::InvalidState)
+            };
         }
         let count = replica.slot.partition(partition).map_or(0, |state| state.open_transactions().len());
         match self.participation.grants.get(&(shard, partition, id.clone())) {
@@ -141,7 +148,11 @@ impl Peer {
     }
 
     /// Decides how to handle a batch that is held until its transaction commits.
-    pub(super) fn hold_step(&self, shard: ShardId, publish: &TransactionalPublish) -> Result<LeaderStep, Blocked> {
+    pub(super) fn hold_step(
+        &self,
+        shard: ShardId,
+        publish: &TransactionalPublish,
+    ) -> Result<LeaderStep, Blocked> {
         let TransactionalPublish { topic, batch, transaction, .. } = publish;
         if let Some(open) = self.opening(shard, topic, publish.partition)? {
             return Ok(LeaderStep::First(open));
@@ -151,7 +162,11 @@ impl Peer {
         }
         let (partition, TransactionRef { id, producer, .. }) = ((topic.id, publish.partition), transaction);
         // One at a time, so that the state has all that is held.
-        if self.slots.get(&shard).is_some_and(|replica| replica.proposals.transaction_index(partition, id).is_some()) {
+        if self
+            .slots
+            .get(&shard)
+            .is_some_and(|replica| replica.proposals.transaction_index(partition, id).is_some())
+        {
             return Err(Blocked::Park);
         }
         let head = match self.joining(shard, partition, transaction, ProducerId::NONE)? {
@@ -160,17 +175,35 @@ impl Peer {
             Joining::Member(None) | Joining::Unknown => return Ok(LeaderStep::Join),
         };
         let held = self.open_transaction(shard, partition, id).into_iter().flat_map(|open| &open.held);
-        if held.chain([batch.bytes()]).map(bytes::Bytes::len).sum::<usize>() > HELD_BYTES_MAX || batch.is_kafka() {
+        if held.chain([batch.bytes()]).map(bytes::Bytes::len).sum::<usize>() > HELD_BYTES_MAX
+            || batch.is_kafka()
+        {
             return refused(TransactionError::TooLarge);
         }
         let time_ms = self.time_ms(shard).unwrap_or(self.now.wall_ms);
-        let command = SlotCommand::Transaction(TransactionCommand::Hold { partition, head, time_ms, batch: batch.bytes().clone() });
+        let command = SlotCommand::Transaction(TransactionCommand::Hold {
+            partition,
+            head,
+            time_ms,
+            batch: batch.bytes().clone(),
+        });
         self.check_space(shard, &command)?;
         Ok(LeaderStep::Propose(command))
     }
 
-    fn open_transaction(&self, shard: ShardId, partition: PartitionId, id: &TransactionalId) -> Option<&OpenTransaction> {
-        self.slots.get(&shard)?.slot.partition(partition)?.open_transactions().iter().find(|open| open.head.id == *id)
+    fn open_transaction(
+        &self,
+        shard: ShardId,
+        partition: PartitionId,
+        id: &TransactionalId,
+    ) -> Option<&OpenTransaction> {
+        self.slots
+            .get(&shard)?
+            .slot
+            .partition(partition)?
+            .open_transactions()
+            .iter()
+            .find(|open| open.head.id == *id)
     }
 
     /// Asks for the grant that a call needs. The call waits.
@@ -184,7 +217,10 @@ impl Peer {
         let TransactionRef { id, producer, joins } = publish.transaction.clone();
         let key = (shard, participant.partition, id.clone());
         let request = if joins {
-            Request::Transact { id, change: TransactionChange::Join { producer, participants: vec![participant] } }
+            Request::Transact {
+                id,
+                change: TransactionChange::Join { producer, participants: vec![participant] },
+            }
         } else {
             Request::QueryTransaction { id, query: TransactionQuery::Verify { producer, participant } }
         };
@@ -196,7 +232,13 @@ impl Peer {
     }
 
     /// Handles the response of a coordinator. A refusal only concerns the call that has asked, because others may be later.
-    pub(super) fn joined(&mut self, key: &GrantKey, errand: u64, call: CallId, result: Result<Answer, Error>) {
+    pub(super) fn joined(
+        &mut self,
+        key: &GrantKey,
+        errand: u64,
+        call: CallId,
+        result: Result<Answer, Error>,
+    ) {
         let grants = &mut self.participation.grants;
         let Some(grant) = grants.get_mut(key).filter(|grant| grant.errand == errand) else { return };
         match result {
@@ -208,43 +250,63 @@ impl Peer {
                 }
             }
             // The next tick asks again.
-            _ => return drop(grants.remove(key)),
+            _ => {
+                grants.remove(key);
+                return;
+            }
         }
         self.retry_parked(Some(key.0));
     }
 
     /// Decides how to handle an outcome. It is accepted on a full disk too.
-    pub(super) fn end_step(&self, shard: ShardId, call: &Call, end: &TransactionEnd) -> Result<LeaderStep, Blocked> {
+    pub(super) fn end_step(
+        &self,
+        shard: ShardId,
+        call: &Call,
+        end: &TransactionEnd,
+    ) -> Result<LeaderStep, Blocked> {
         let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
         let (slot, proposals) = (&replica.slot, &replica.proposals);
         let (partition, id, commits) = (end.participant.partition, end.id.clone(), end.commits);
         let is_ended = |serial| serial == end.serial || failpoints::is_enabled(Failpoint::EndIgnoresSerial);
-        let open = proposals.membership(slot, partition, &id).filter(|open| is_ended(open.serial) && !proposals.closes(partition.0));
+        let open = proposals
+            .membership(slot, partition, &id)
+            .filter(|open| is_ended(open.serial) && !proposals.closes(partition.0));
         let pending = proposals.transaction_index(partition, &id);
         let Some(open) = open else {
             return Ok(match pending.zip(replica.leadership.term) {
                 Some((index, term)) => LeaderStep::AwaitEntry { index, term, answer: Answer::Done },
                 // A later leader may have begun it.
-                None if call.confirmed || failpoints::is_enabled(Failpoint::EndUnconfirmed) => LeaderStep::Answer(Answer::Done),
+                None if call.confirmed || failpoints::is_enabled(Failpoint::EndUnconfirmed) => {
+                    LeaderStep::Answer(Answer::Done)
+                }
                 None => LeaderStep::Confirm,
             });
         };
         let batch = match (open.writer, commits) {
             (ProducerId::NONE, false) => {
-                return Ok(LeaderStep::Propose(SlotCommand::Transaction(TransactionCommand::Discard { partition, id })));
+                return Ok(LeaderStep::Propose(SlotCommand::Transaction(TransactionCommand::Discard {
+                    partition,
+                    id,
+                })));
             }
-            (ProducerId::NONE, true) => {
-                held_batch(self.open_transaction(shard, partition, &id).filter(|_| pending.is_none()).ok_or(Blocked::Park)?)
-            }
+            (ProducerId::NONE, true) => held_batch(
+                self.open_transaction(shard, partition, &id)
+                    .filter(|_| pending.is_none())
+                    .ok_or(Blocked::Park)?,
+            ),
             _ => Batch::hole(1),
         };
         // The marker gets the time of the last batch, so it needs no clock.
         let decision = proposals.check_batch(slot, partition, &batch, 0, false);
-        let (PublishDecision::Append { base_offset, timestamp_ms }, false) = (decision, proposals.changes_time()) else {
+        let (PublishDecision::Append { base_offset, timestamp_ms }, false) =
+            (decision, proposals.changes_time())
+        else {
             return Err(Blocked::Park);
         };
         let mark = Some(Box::new(TransactionMark::End { id, commits }));
-        let command = SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch.bytes().clone(), mark };
+        let command =
+            SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch.bytes().clone(), mark };
         Ok(LeaderStep::Publish { command, batch, answer: Answer::Done })
     }
 
@@ -262,24 +324,34 @@ impl Peer {
                     self.participation.seen.insert((partition, head.serial));
                     if before.contains(&(partition, head.serial)) {
                         let (participant, id) = (Participant { partition, slot }, head.id.clone());
-                        old.push((shard, TransactionEnd { participant, id, serial: head.serial, commits: false }, *since_ms));
+                        old.push((
+                            shard,
+                            TransactionEnd { participant, id, serial: head.serial, commits: false },
+                            *since_ms,
+                        ));
                     }
                 }
             }
         }
-        self.participation.oldest = old.iter().min_by_key(|(.., since_ms)| *since_ms).map(|(_, end, since_ms)| {
-            OldestTransaction { id: end.id.clone(), partition: end.participant.partition, since_ms: *since_ms }
-        });
+        self.participation.oldest =
+            old.iter().min_by_key(|(.., since_ms)| *since_ms).map(|(_, end, since_ms)| OldestTransaction {
+                id: end.id.clone(),
+                partition: end.participant.partition,
+                age_ms: self.now.wall_ms.saturating_sub(*since_ms),
+            });
         for (shard, end, _) in old {
-            let (request, number) =
-                (Request::QueryTransaction { id: end.id.clone(), query: TransactionQuery::Serial }, self.calls.new_id());
+            let (request, number) = (
+                Request::QueryTransaction { id: end.id.clone(), query: TransactionQuery::Serial },
+                self.calls.new_id(),
+            );
             self.start_errand(shard, number, Errand::Inquire(end), request);
         }
     }
 
     /// A coordinator forgets a commit only after all participants have it. So one that is still open here was never committed.
     pub(super) fn inquired(&mut self, shard: ShardId, end: TransactionEnd, result: &Result<Answer, Error>) {
-        if matches!(result, Ok(Answer::Transaction(answer)) if *answer != TransactionAnswer::Serial(end.serial)) {
+        if matches!(result, Ok(Answer::Transaction(answer)) if *answer != TransactionAnswer::Serial(end.serial))
+        {
             let number = self.calls.new_id();
             self.start_errand(shard, number, Errand::Abandon, Request::EndTransaction(end));
         }
@@ -289,6 +361,8 @@ impl Peer {
 /// All records that a transaction holds, as one batch.
 fn held_batch(open: &OpenTransaction) -> Batch {
     let records = open.held.iter().map(|batch| Batch::parse(batch.clone())?.records());
-    let batch = records.collect::<Result<Vec<_>, _>>().and_then(|all| Batch::build(BatchProducer::default(), all.iter().flatten()));
+    let batch = records
+        .collect::<Result<Vec<_>, _>>()
+        .and_then(|all| Batch::build(BatchProducer::default(), all.iter().flatten()));
     batch.expect("the leader has checked the held batches and their size")
 }

@@ -95,12 +95,19 @@ impl Peer {
                     Joining::Unknown => return Ok(LeaderStep::Join),
                 };
                 let is_marked = mark.is_some();
-                let command = SlotCommand::Publish { partition, base_offset, timestamp_ms, batch: batch.bytes().clone(), mark };
+                let command = SlotCommand::Publish {
+                    partition,
+                    base_offset,
+                    timestamp_ms,
+                    batch: batch.bytes().clone(),
+                    mark,
+                };
                 if is_marked {
                     self.check_space(shard, &command)?;
                 }
                 let records = batch.records_count();
-                let answer = Answer::Published { base_offset, records, timestamp_ms, duplicate: false, replicas };
+                let answer =
+                    Answer::Published { base_offset, records, timestamp_ms, duplicate: false, replicas };
                 Ok(LeaderStep::Publish { command, batch: batch.clone(), answer })
             }
             PublishDecision::Duplicate(original) => Ok(LeaderStep::Answer(duplicate(original, replicas))),

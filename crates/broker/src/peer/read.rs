@@ -187,7 +187,10 @@ impl Peer {
         let partition = (pull.topic.id, pull.partition);
         let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
         let max_records = pull.max_records.into();
-        let filter = self.state_of(shard, pull).map(|state| read_filter(state, pull.isolation, from)).unwrap_or_default();
+        let filter = self
+            .state_of(shard, pull)
+            .map(|state| read_filter(state, pull.isolation, from))
+            .unwrap_or_default();
         let offsets = from..filter.end.unwrap_or(u64::MAX);
         let Some(sources) = self.sources(shard, partition, offsets, max_bytes, max_records) else {
             if pull.replica.is_none() && !self.leads(shard) {
@@ -462,7 +465,11 @@ fn read_filter(state: &PartitionState, isolation: Isolation, from: u64) -> ReadF
     let Some(list) = state.aborted() else { return ReadFilter::default() };
     let end = state.end_for(isolation);
     let hidden = if isolation == Isolation::Uncommitted { 0..0 } else { from..end };
-    ReadFilter { end: Some(end), aborted: list.within(&hidden), reports_last_hole: isolation != Isolation::Visible }
+    ReadFilter {
+        end: Some(end),
+        aborted: list.within(&hidden),
+        reports_last_hole: isolation != Isolation::Visible,
+    }
 }
 
 #[cfg(test)]
@@ -571,8 +578,13 @@ mod tests {
             peer.read_result_step(shard, &call(Request::Pull(pull.clone())), &pull, result)
         };
         let complete = step(Offset(2), Ok(vec![stored(2), stored(3)]));
-        let expected =
-            Answer::Pulled { from: 2, batches: vec![stored(2), stored(3)], high_watermark: 6, log_start: 2, ends: None };
+        let expected = Answer::Pulled {
+            from: 2,
+            batches: vec![stored(2), stored(3)],
+            high_watermark: 6,
+            log_start: 2,
+            ends: None,
+        };
         assert_eq!(complete, Ok(PullStep::Answer(expected)));
         assert_eq!(summary(step(Earliest, Ok(vec![stored(0), stored(1)]))), Ok(("read", 2)));
         assert_eq!(summary(step(Timestamp(5), Ok(Vec::new()))), Ok(("empty", 6)));

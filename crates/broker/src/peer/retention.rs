@@ -102,7 +102,10 @@ impl Peer {
             let time = self.retention_time(shard);
             let certain = time.filter(|time| time.keep_until_ms == 0);
             self.clocks.retention_ms.extend(certain.map(|time| (shard, time.now_ms)));
-            self.decide_compactions(shard, time.map(|RetentionTime { now_ms, keep_until_ms }| DecisionTime { now_ms, keep_until_ms }));
+            self.decide_compactions(
+                shard,
+                time.map(|RetentionTime { now_ms, keep_until_ms }| DecisionTime { now_ms, keep_until_ms }),
+            );
             let Some(replica) = self.slots.get(&shard) else { continue };
             for (partition, state) in replica.slot.partitions() {
                 let Some(topic) = self.meta.topic_by_id(partition.0) else { continue };
@@ -165,7 +168,9 @@ impl Peer {
     fn search(&mut self, key: PartitionKey, search: Search) {
         let (shard, partition) = key;
         let max_bytes = (search.excess - search.before).clamp(1, SEARCH_BYTES);
-        let Some(sources) = self.sources(shard, partition, search.next..u64::MAX, max_bytes, u64::MAX) else { return };
+        let Some(sources) = self.sources(shard, partition, search.next..u64::MAX, max_bytes, u64::MAX) else {
+            return;
+        };
         let token = self.calls.new_id();
         self.searches.current = Some((token, key, search));
         let (from, log_start, timestamp_ms, max_records) = (search.next, 0, 0, u64::MAX);

@@ -500,8 +500,7 @@ impl Peer {
             return self.finish(id, Ok(pulled(from, Vec::new())));
         }
         let max_bytes = self.config.fetch_bytes.into();
-        let marks =
-            state.filter(|state| state.is_compacted()).map(|state| {
+        let marks = state.filter(|state| state.is_compacted()).map(|state| {
             let marks = state.compaction().marks;
             Box::new(CompactionMarks { cleared: marks.cleared.max(state.log_start()), ..marks })
         });

@@ -49,6 +49,8 @@ pub struct Status {
     pub compactions: super::CompactionCounts,
     /// How long the oldest decision to compact has been waiting for this peer, in milliseconds.
     pub compaction_behind_ms: u64,
+    /// In the partitions that this peer leads. Updated with each run of retention.
+    pub oldest_transaction: Option<super::OldestTransaction>,
     /// Shards whose configuration does not match their placement yet, with the nodes whose replicas are not added yet.
     /// Only for shards with a local replica.
     pub arriving: BTreeMap<ShardId, Vec<NodeId>>,
@@ -98,6 +100,7 @@ impl Peer {
             leader_hints: self.leader_hints.clone(),
             links: self.links.keys().copied().collect(),
             calls: self.calls.len(),
+            oldest_transaction: self.participation.oldest.clone(),
             polls_shared: self.coalescer.shared,
             disk_full: self.lacks_space(),
             clock_offset_ms: self.clock_offset_ms(),

@@ -206,6 +206,7 @@ pub(super) fn pull(topic: &TopicRef, from: StartPosition, wait_ms: u32) -> Pull 
         wait_ms,
         replica: None,
         leader: false,
+        isolation: Default::default(),
     }
 }
 

@@ -17,8 +17,8 @@ use crate::command::SlotCommand;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{TransactionalIdState, TransactionalIds};
 use crate::transaction::{
-    Participant, ProducerEpoch, Serial, TransactionChange, TransactionCommand, TransactionEnd, TransactionError,
-    TransactionQuery, TransactionalId,
+    Participant, ProducerEpoch, Serial, TransactionChange, TransactionCommand, TransactionEnd,
+    TransactionError, TransactionQuery, TransactionalId,
 };
 
 /// How long the response to an end waits for the markers, in milliseconds. With them, a client reads its own commit.
@@ -112,12 +112,19 @@ impl Peer {
     ) -> Result<Answer, Blocked> {
         let ids = self.transactional_ids(shard)?;
         if *query == TransactionQuery::Describe {
-            return Ok(Answer::TransactionalIds(ids.get(id).map(|state| (id.clone(), state.clone())).into_iter().collect()));
+            return Ok(Answer::TransactionalIds(
+                ids.get(id).map(|state| (id.clone(), state.clone())).into_iter().collect(),
+            ));
         }
         Ok(Answer::Transaction(ids.answer(id, query).map_err(Error::from)?))
     }
 
-    pub(super) fn list_transactions(&self, shard: ShardId, scope: Option<&str>, has_idle: bool) -> Result<Answer, Blocked> {
+    pub(super) fn list_transactions(
+        &self,
+        shard: ShardId,
+        scope: Option<&str>,
+        has_idle: bool,
+    ) -> Result<Answer, Blocked> {
         let listed = self.transactional_ids(shard)?.iter().filter(|(id, state)| {
             scope.is_none_or(|scope| id.scope == scope) && (has_idle || state.transaction.is_some())
         });
@@ -137,7 +144,8 @@ impl Peer {
     pub(super) fn resume_transactions(&mut self, shard: ShardId) {
         let ids = self.transactional_ids(shard).into_iter().flat_map(TransactionalIds::iter);
         let active = ids.filter(|(_, state)| {
-            state.transaction.is_some() && !(state.is_ending() && failpoints::is_enabled(Failpoint::EndingNotResumed))
+            state.transaction.is_some()
+                && !(state.is_ending() && failpoints::is_enabled(Failpoint::EndingNotResumed))
         });
         for key in active.map(|(id, _)| (shard, id.clone())).collect::<Vec<_>>() {
             self.drive(&key);
@@ -148,7 +156,8 @@ impl Peer {
     fn drive(&mut self, key: &TransactionKey) {
         let (shard, id) = key;
         let state = self.slots.get(shard).and_then(|replica| replica.slot.transactional_ids().get(id));
-        let Some((state, transaction)) = state.and_then(|state| Some((state, state.transaction.as_ref()?))) else {
+        let Some((state, transaction)) = state.and_then(|state| Some((state, state.transaction.as_ref()?)))
+        else {
             let waiting = self.driven.remove(key).map(|driven| driven.waiting);
             return self.answer_waiting(waiting.unwrap_or_default());
         };
@@ -171,7 +180,9 @@ impl Peer {
     fn deliver_outcome(&mut self, key: &TransactionKey) {
         let (shard, id) = key;
         loop {
-            let Some(Driven { serial, delivery: Some(delivery), has_proposed: false, .. }) = self.driven.get_mut(key) else {
+            let Some(Driven { serial, delivery: Some(delivery), has_proposed: false, .. }) =
+                self.driven.get_mut(key)
+            else {
                 return;
             };
             let (serial, commits) = (*serial, delivery.commits);
@@ -184,7 +195,8 @@ impl Peer {
             }
             let Some(participant) = delivery.unsent.pop() else { return };
             delivery.in_flight += 1;
-            let (end, number) = (TransactionEnd { participant, id: id.clone(), serial, commits }, self.calls.new_id());
+            let (end, number) =
+                (TransactionEnd { participant, id: id.clone(), serial, commits }, self.calls.new_id());
             self.start_errand(*shard, number, Errand::Deliver(end.clone()), Request::EndTransaction(end));
         }
     }
@@ -204,7 +216,8 @@ impl Peer {
     /// Proposes the change that ends the current phase of a transaction. If it is dropped, the next tick repeats it.
     fn end_phase(&mut self, key: &TransactionKey, change: TransactionChange) {
         let (shard, id) = key;
-        let has_proposed = self.propose_command(*shard, &self.change_command(*shard, id, change), None).is_ok();
+        let has_proposed =
+            self.propose_command(*shard, &self.change_command(*shard, id, change), None).is_ok();
         let Some(driven) = self.driven.get_mut(key) else { return };
         driven.has_proposed = has_proposed;
         let waiting = take(&mut driven.waiting);
@@ -221,7 +234,9 @@ impl Peer {
         result: Result<Answer, Error>,
     ) -> Option<Result<Answer, Error>> {
         let Ok(answer @ Answer::Transaction(_)) = &result else { return Some(result) };
-        let Some(Request::Transact { id, .. }) = self.calls.get(call).map(|call| &call.request) else { return Some(result) };
+        let Some(Request::Transact { id, .. }) = self.calls.get(call).map(|call| &call.request) else {
+            return Some(result);
+        };
         let driven = self.driven.get_mut(&(shard, id.clone()));
         let Some(driven) = driven.filter(|driven| driven.delivery.is_some() && !driven.has_proposed) else {
             return Some(result);
@@ -238,7 +253,8 @@ impl Peer {
     pub(super) fn tick_transactions(&mut self) {
         let now_ms = self.now.mono_ms;
         let is_due = |(shard, _): &TransactionKey, driven: &Driven| {
-            let by_clocks = self.clocks.retention_ms.get(shard).is_some_and(|now_ms| *now_ms >= driven.expires_ms.1);
+            let by_clocks =
+                self.clocks.retention_ms.get(shard).is_some_and(|now_ms| *now_ms >= driven.expires_ms.1);
             let is_due = driven.delivery.is_some() || now_ms >= driven.expires_ms.0 || by_clocks;
             (is_due && !driven.has_proposed) || !self.slots.contains_key(shard)
         };

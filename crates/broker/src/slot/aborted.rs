@@ -105,14 +105,21 @@ mod tests {
     use super::*;
 
     fn list() -> AbortedList {
-        let records = |(producer, first, end)| TransactionRecords { producer: ProducerId(producer), first, end, count: 1, bytes: 1 };
+        let records = |(producer, first, end)| TransactionRecords {
+            producer: ProducerId(producer),
+            first,
+            end,
+            count: 1,
+            bytes: 1,
+        };
         AbortedList { all: [(2, 3, 6), (1, 0, 9), (2, 20, 24)].map(records).into(), forgotten: 0 }
     }
 
     #[test]
     fn only_batches_of_the_producer_within_its_transaction_are_aborted() {
         let aborted = list().within(&(5..22));
-        let ends = |producer| (0..30).filter(|end| aborted.contains(ProducerId(producer), *end)).collect::<Vec<_>>();
+        let ends =
+            |producer| (0..30).filter(|end| aborted.contains(ProducerId(producer), *end)).collect::<Vec<_>>();
         assert_eq!([ends(1), ends(2), ends(3)], [vec![6, 7, 8, 9], vec![6, 21, 22], vec![]]);
     }
 

@@ -44,7 +44,8 @@ impl PartitionState {
     /// How far the leader wants aborted records to be cleared. `is_crowded` is whether the slot has too many.
     #[must_use]
     pub fn decide_clearing(&self, is_crowded: bool) -> u64 {
-        self.aborted().map_or(0, |aborted| aborted.due_end(is_crowded).min(self.end_for(Isolation::Committed)))
+        self.aborted()
+            .map_or(0, |aborted| aborted.due_end(is_crowded).min(self.end_for(Isolation::Committed)))
     }
 
     /// Whether this replica may still have a value whose tombstone is gone on another one, or is waiting to go. A reader that received the

@@ -65,13 +65,23 @@ impl CompactionMarks {
     #[must_use]
     pub fn of_part(self, first: u64) -> Self {
         let dropped = if self.dropped > first { self.dropped } else { 0 };
-        Self { compacted: self.compacted.max(first), dropped, purged: self.purged.max(first), cleared: self.cleared.max(first) }
+        Self {
+            compacted: self.compacted.max(first),
+            dropped,
+            purged: self.purged.max(first),
+            cleared: self.cleared.max(first),
+        }
     }
 
     /// The marks of only the records below `end`. The later ones will come from the log, which is never compacted.
     #[must_use]
     pub fn below(self, end: u64) -> Self {
         let dropped = self.dropped.min(end);
-        Self { compacted: self.compacted.min(end), dropped, purged: self.purged.min(dropped), cleared: self.cleared.min(end) }
+        Self {
+            compacted: self.compacted.min(end),
+            dropped,
+            purged: self.purged.min(dropped),
+            cleared: self.cleared.min(end),
+        }
     }
 }

@@ -149,7 +149,10 @@ impl PartitionState {
             u64::try_from(u128::from(chunk.holes) * u128::from(part) / u128::from(chunk.end - chunk.first))
                 .unwrap_or(part)
         });
-        range.end.saturating_sub(range.start).saturating_sub(holes.sum::<u64>() + self.uncommitted_records(&range))
+        range
+            .end
+            .saturating_sub(range.start)
+            .saturating_sub(holes.sum::<u64>() + self.uncommitted_records(&range))
     }
 
     /// About how many offsets from `first` on have this many records.

@@ -1,7 +1,7 @@
 //! Deduplication of batches by producer ID, epoch and sequence number.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::{BTreeSet, VecDeque};
 
 use hcube_core::ids::ProducerId;
 use hcube_core::limits;
@@ -156,7 +156,9 @@ impl Producers {
     }
 
     pub fn views(&self) -> impl Iterator<Item = ProducerView> {
-        self.0.iter().filter_map(|(id, state)| Some(ProducerView { id: *id, epoch: state.epoch, last: *state.last()? }))
+        self.0.iter().filter_map(|(id, state)| {
+            Some(ProducerView { id: *id, epoch: state.epoch, last: *state.last()? })
+        })
     }
 }
 

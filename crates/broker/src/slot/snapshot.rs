@@ -11,8 +11,8 @@ use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
 use serde::{Deserialize, Serialize};
 
-use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use super::transactions::PartitionTransactions;
+use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::command::PartitionId;
 
 const FORMAT: u8 = 4;
@@ -42,7 +42,8 @@ impl SlotStateMachine {
             })
             .collect();
         sections.extend(
-            self.partitions().filter_map(|(id, state)| Some(Section::Transactions(id, state.transactions()?.clone()))),
+            self.partitions()
+                .filter_map(|(id, state)| Some(Section::Transactions(id, state.transactions()?.clone()))),
         );
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
@@ -238,7 +239,13 @@ mod tests {
         let mut slot = used_slot();
         slot.flushed(9, &BTreeSet::new(), Some(FILE));
         assert_eq!(SlotStateMachine::decode(&slot.encode()).unwrap(), slot);
-        let decision = super::super::CompactionDecision { below: 2, horizon: 0, next_horizon: 1, since_ms: 7, clear_below: 2 };
+        let decision = super::super::CompactionDecision {
+            below: 2,
+            horizon: 0,
+            next_horizon: 1,
+            since_ms: 7,
+            clear_below: 2,
+        };
         let compact = SlotCommand::Compact { partition: (TopicId(1), 0), decision };
         assert_eq!(SlotCommand::decode(compact.encode()).as_ref(), Ok(&compact));
         slot.apply(10, &compact);

@@ -93,7 +93,8 @@ mod tests {
     fn publish(slot: &mut SlotStateMachine, timestamp_ms: u64) {
         let base_offset = slot.partition(PARTITION).unwrap().next_offset();
         let batch = Batch::build(BatchProducer::default(), &[Record::default()]).unwrap().bytes().clone();
-        let command = SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch };
+        let command =
+            SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch, mark: None };
         slot.apply(base_offset + 2, &command);
     }
 

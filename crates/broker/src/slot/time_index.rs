@@ -75,6 +75,7 @@ mod tests {
                 base_offset: 2 * number,
                 timestamp_ms: 10 + number,
                 batch,
+                mark: None,
             };
             slot.apply(2 + number, &publish);
         }

@@ -98,7 +98,8 @@ impl TransactionalIdState {
     /// Replaces the producer with its next epoch.
     fn fence(&mut self, fresh: ProducerEpoch) {
         let old = self.current.producer;
-        let producer = if old.epoch < EPOCH_MAX { ProducerEpoch { epoch: old.epoch + 1, ..old } } else { fresh };
+        let producer =
+            if old.epoch < EPOCH_MAX { ProducerEpoch { epoch: old.epoch + 1, ..old } } else { fresh };
         self.previous = Some(std::mem::replace(&mut self.current, Instance { producer, committed: None }));
     }
 
@@ -107,7 +108,8 @@ impl TransactionalIdState {
     }
 
     fn previous(&self, producer: ProducerEpoch) -> Option<Instance> {
-        let previous = self.previous.filter(|_| !failpoints::is_enabled(Failpoint::PreviousProducerForgotten));
+        let previous =
+            self.previous.filter(|_| !failpoints::is_enabled(Failpoint::PreviousProducerForgotten));
         previous.filter(|previous| previous.producer == producer)
     }
 
@@ -235,7 +237,9 @@ impl TransactionalIds {
     pub(crate) fn answer(&self, id: &TransactionalId, query: &TransactionQuery) -> TransactionResult {
         let transaction = self.get(id).and_then(|state| state.transaction.as_ref());
         let TransactionQuery::Verify { producer, participant } = query else {
-            return Ok(transaction.map_or(TransactionAnswer::Nothing, |one| TransactionAnswer::Serial(one.serial)));
+            return Ok(
+                transaction.map_or(TransactionAnswer::Nothing, |one| TransactionAnswer::Serial(one.serial))
+            );
         };
         self.get(id).ok_or(TransactionError::UnknownId)?.check_producer(*producer)?;
         let open = transaction.filter(|one| one.commits.is_none() && one.participants.contains(participant));

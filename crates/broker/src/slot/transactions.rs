@@ -54,7 +54,13 @@ impl PartitionTransactions {
     fn begin(&mut self, head: &TransactionHead, since_ms: u64, records: Option<TransactionRecords>) {
         assert!(self.open.iter().all(|open| open.head.id != head.id), "two open transactions of one ID");
         let settled_before = self.settled_end;
-        self.open.push(OpenTransaction { head: head.clone(), since_ms, records, held: Vec::new(), settled_before });
+        self.open.push(OpenTransaction {
+            head: head.clone(),
+            since_ms,
+            records,
+            held: Vec::new(),
+            settled_before,
+        });
     }
 
     /// Adds a batch that ends at this offset.
@@ -77,7 +83,9 @@ impl PartitionTransactions {
             return self.aborted.push(ended);
         }
         self.settled_end = self.settled_end.max(ended.end);
-        for later in self.open.iter_mut().filter(|open| open.records.is_some_and(|records| records.first >= ended.end)) {
+        for later in
+            self.open.iter_mut().filter(|open| open.records.is_some_and(|records| records.first >= ended.end))
+        {
             later.settled_before = later.settled_before.max(ended.end);
         }
     }
@@ -100,7 +108,8 @@ impl PartitionState {
     #[must_use]
     pub fn end_for(&self, isolation: Isolation) -> u64 {
         let Some(transactions) = self.transactions() else { return self.next_offset() };
-        let oldest = transactions.open.iter().find_map(|open| Some((open.records?.first, open.settled_before)));
+        let oldest =
+            transactions.open.iter().find_map(|open| Some((open.records?.first, open.settled_before)));
         let oldest = oldest.filter(|_| !failpoints::is_enabled(Failpoint::OpenRecordsRead));
         let (stable, visible) = oldest.unwrap_or((self.next_offset(), transactions.settled_end));
         let end = match isolation {
@@ -120,8 +129,10 @@ impl PartitionState {
     /// `None` if the partition has never had a transaction.
     #[must_use]
     pub fn isolated_ends(&self) -> Option<IsolatedEnds> {
-        self.transactions()
-            .map(|_| IsolatedEnds { committed: self.end_for(Isolation::Committed), uncommitted: self.next_offset() })
+        self.transactions().map(|_| IsolatedEnds {
+            committed: self.end_for(Isolation::Committed),
+            uncommitted: self.next_offset(),
+        })
     }
 
     /// The number of stored records in the open and aborted transactions that begin in these offsets.
@@ -134,7 +145,13 @@ impl PartitionState {
     }
 
     /// Appends an admitted batch, see [`Self::push`].
-    pub(super) fn push_marked(&mut self, batch: &Batch, timestamp_ms: u64, index: u64, mark: Option<&TransactionMark>) {
+    pub(super) fn push_marked(
+        &mut self,
+        batch: &Batch,
+        timestamp_ms: u64,
+        index: u64,
+        mark: Option<&TransactionMark>,
+    ) {
         let first = self.next_offset();
         if let Some(TransactionMark::Begin(head)) = mark {
             let producer = batch.producer().id;
@@ -153,7 +170,10 @@ impl PartitionState {
 
     fn used_transactions(&mut self) -> &mut PartitionTransactions {
         if self.transactions().is_none() {
-            self.set_transactions(PartitionTransactions { settled_end: self.next_offset(), ..Default::default() });
+            self.set_transactions(PartitionTransactions {
+                settled_end: self.next_offset(),
+                ..Default::default()
+            });
         }
         self.transactions_mut().expect("set above")
     }

@@ -39,6 +39,8 @@ pub const OWN_PREFIX: &str = "hcube.";
 /// Set together with a [`CLEANUP_POLICY`] that includes `compact`, and never removed. Earlier versions accepted that policy, but kept
 /// all messages, so it has no effect without this annotation.
 pub const COMPACTED: &str = "hcube.compacted";
+/// Set before the first transaction writes to a topic, and never removed. It tells readers to expect holes.
+pub const TRANSACTIONAL: &str = "hcube.transactional";
 /// The name of a [`Partitioner`].
 pub const PARTITIONER: &str = "hcube.partitioner";
 /// The default of [`TIMESTAMP_AFTER`].
@@ -202,6 +204,12 @@ impl Meta {
     #[must_use]
     pub fn may_have_holes(&self, topic: TopicId) -> bool {
         self.annotations(topic).contains_key(COMPACTED)
+    }
+
+    /// Whether a topic has had transactions, see [`TRANSACTIONAL`].
+    #[must_use]
+    pub fn has_transactions(&self, topic: TopicId) -> bool {
+        self.annotations(topic).contains_key(TRANSACTIONAL)
     }
 
     /// The settings of a topic that have an effect, beside its retention. The defaults for an unknown topic.

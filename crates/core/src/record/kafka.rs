@@ -390,7 +390,11 @@ pub(super) fn encode_marker(out: &mut Vec<u8>, offset: u64, timestamp_ms: u64) {
     // Clients expect a producer. It has no other batches.
     out[begin + PRODUCER_AT..begin + SEQUENCE_AT].fill(0);
     // The key has a version and the kind. The value has a version and the epoch of the coordinator.
-    let record = Record { key: Some(Bytes::from_static(&[0, 0, 0, 1])), headers: Vec::new(), value: Bytes::from_static(&[0; 6]) };
+    let record = Record {
+        key: Some(Bytes::from_static(&[0, 0, 0, 1])),
+        headers: Vec::new(),
+        value: Bytes::from_static(&[0; 6]),
+    };
     write_record(out, &mut Vec::new(), 0, &record);
     seal(&mut out[begin..]);
 }

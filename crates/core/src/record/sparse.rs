@@ -176,7 +176,9 @@ impl Batch {
                 &dense.records()?,
                 self.deltas(),
             ),
-            None => kafka::encode_marker(out, base_offset + u64::from(self.records_count()) - 1, timestamp_ms),
+            None => {
+                kafka::encode_marker(out, base_offset + u64::from(self.records_count()) - 1, timestamp_ms)
+            }
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_sim::{Scenario, run, run_compacted};
+use hcube_sim::{Scenario, run, run_compacted, run_transactional};
 
 /// Command line arguments.
 struct Args {
@@ -19,6 +19,7 @@ struct Args {
     end: u64,
     minutes: u64,
     threads: usize,
+    only_transactions: bool,
 }
 
 fn main() -> std::io::Result<()> {
@@ -27,17 +28,22 @@ fn main() -> std::io::Result<()> {
         && let Ok(seed) = seed.parse()
     {
         let scenario = Scenario::from_seed(seed);
-        return writeln!(std::io::stdout(), "{:#?}\n{:#?}", run(&scenario), run_compacted(&scenario));
+        let reports = (run(&scenario), run_compacted(&scenario), run_transactional(&scenario));
+        return writeln!(std::io::stdout(), "{reports:#?}");
     }
     match parse(&arguments) {
         Some(args) if !arguments.is_empty() => run_many(&args),
-        _ => writeln!(std::io::stderr(), "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N]"),
+        _ => writeln!(
+            std::io::stderr(),
+            "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N] [--only transactions]"
+        ),
     }
 }
 
 fn parse(arguments: &[String]) -> Option<Args> {
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let mut args = Args { first: 0, end: u64::MAX, minutes: u64::MAX / 60, threads };
+    let mut args =
+        Args { first: 0, end: u64::MAX, minutes: u64::MAX / 60, threads, only_transactions: false };
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return None };
         match name.as_str() {
@@ -47,6 +53,7 @@ fn parse(arguments: &[String]) -> Option<Args> {
             }
             "--minutes" => args.minutes = value.parse().ok()?,
             "--threads" => args.threads = value.parse().ok()?,
+            "--only" if value == "transactions" => args.only_transactions = true,
             _ => return None,
         }
     }
@@ -71,8 +78,16 @@ fn run_many(args: &Args) -> std::io::Result<()> {
                         break;
                     }
                     let scenario = Scenario::from_seed(seed);
-                    match catch_unwind(AssertUnwindSafe(|| (run(&scenario), run_compacted(&scenario)))) {
-                        Ok((report, _)) => _ = commits.fetch_add(report.commits, Ordering::Relaxed),
+                    let run_all = || {
+                        let committed = run_transactional(&scenario).committed;
+                        if args.only_transactions {
+                            return committed;
+                        }
+                        let _checked = run_compacted(&scenario);
+                        committed + run(&scenario).commits
+                    };
+                    match catch_unwind(AssertUnwindSafe(run_all)) {
+                        Ok(count) => _ = commits.fetch_add(count, Ordering::Relaxed),
                         Err(_) => {
                             failed.store(true, Ordering::Relaxed);
                             print(&format!("seed {seed} failed; run it alone with `hcube-sim {seed}`"));

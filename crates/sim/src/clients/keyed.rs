@@ -39,6 +39,7 @@ impl KeyedContext<'_> {
             wait_ms: 0,
             replica: None,
             leader: false,
+            isolation: Default::default(),
         })
     }
 }

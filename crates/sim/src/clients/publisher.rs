@@ -127,6 +127,7 @@ pub(crate) fn pull(
         wait_ms,
         replica,
         leader: false,
+        isolation: Default::default(),
     })
 }
 

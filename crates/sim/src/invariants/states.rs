@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::slot::{GroupProgress, TimeCorrection};
+use hcube_broker::slot::{GroupProgress, OpenTransaction, TimeCorrection, TransactionalIds};
 use hcube_broker::{PartitionId, Peer, Status};
 use hcube_core::ids::{ConsumerGroupId, ShardId};
 
@@ -19,6 +19,9 @@ struct Digest {
     correction: Option<TimeCorrection>,
     partitions: Vec<(PartitionId, u64, u64)>,
     groups: Vec<(PartitionId, ConsumerGroupId, GroupProgress)>,
+    transactional_ids: TransactionalIds,
+    /// With the visible end of their partition.
+    transactions: Vec<(u64, Vec<OpenTransaction>)>,
 }
 
 /// Digest of each slot's state by index.
@@ -50,6 +53,11 @@ impl States {
                 correction: slot.time_correction(),
                 partitions: partitions.collect(),
                 groups: groups.collect(),
+                transactional_ids: slot.transactional_ids().clone(),
+                transactions: slot
+                    .partitions()
+                    .map(|(_, state)| (state.visible_end(), state.open_transactions().to_vec()))
+                    .collect(),
             };
             match self.seen.get(&(*shard, index)) {
                 Some(first) => check!(

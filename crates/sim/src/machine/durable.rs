@@ -64,6 +64,7 @@ fn in_file(
         max_records: 1,
         keeps_holes: false,
         sources: vec![BatchSource::File { file, end: chunk.end, newest_ms: chunk.timestamp_ms }],
+        filter: Default::default(),
     };
     let batches = Storage::new(disk.clone(), log.reader()).read(&plan).ok()?;
     batches.iter().any(|stored| stored.batch == *wanted.batch).then_some(())

@@ -10,6 +10,7 @@ use hcube_core::ids::{NodeId, ShardId, TopicId};
 use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
 use hcube_core::topic::{Retention, slot_of};
 
+use super::absence::{Absence, keep_away};
 use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
 use crate::admin::Administrator;
 use crate::clients::keyed::{HoleConsumer, KeyReader, KeyWriter, KeyedClient, KeyedContext};
@@ -38,14 +39,6 @@ pub fn run_compacted(scenario: &Scenario) -> CompactionReport {
     run.chaos(2 * scenario.chaos_ms);
     run.heal();
     run.check()
-}
-
-/// A peer that is kept paused or off.
-#[derive(Clone, Copy)]
-struct Absence {
-    at: usize,
-    is_pause: bool,
-    until_us: u64,
 }
 
 struct CompactedRun {
@@ -191,42 +184,10 @@ impl CompactedRun {
             if once_in(&mut self.sim.streams.faults, 25) {
                 faults::inject(&mut self.sim, &mut self.admin);
             }
-            self.keep_away();
+            keep_away(&mut self.sim, &mut self.absence, 5_000 * TOMBSTONE_MS);
             self.send_all(&targets, true);
             let pause = 10_000 + self.sim.streams.clients.below(100_000);
             self.run_for(pause);
-        }
-    }
-
-    /// Begins, continues or ends the absence of one peer. Its end also ends most other faults, so that the peer catches up.
-    fn keep_away(&mut self) {
-        let sim = &mut self.sim;
-        match self.absence {
-            Some(Absence { at, is_pause: true, until_us }) if sim.time_us < until_us => {
-                // In the end it runs for a while without news from the others.
-                sim.machines[at].paused = sim.time_us + 2_000_000 < until_us;
-                sim.network.isolate(at, sim.machines.len());
-            }
-            Some(Absence { at, until_us, .. }) if sim.time_us < until_us => sim.switch_off(at),
-            Some(_) => {
-                self.absence = None;
-                sim.network.repair();
-                for at in 0..sim.machines.len() {
-                    sim.machines[at].paused = false;
-                    sim.machines[at].disk.set_capacity(None);
-                    if faults::is_down(sim, at) {
-                        sim.start(at);
-                    }
-                }
-            }
-            None if once_in(&mut sim.streams.faults, 40) => {
-                let running = sim.running_members();
-                let rng = &mut sim.streams.faults;
-                let until_us = sim.time_us + rng.below(5_000 * TOMBSTONE_MS);
-                self.absence =
-                    pick(rng, &running).map(|at| Absence { at, is_pause: once_in(rng, 2), until_us });
-            }
-            None => {}
         }
     }
 

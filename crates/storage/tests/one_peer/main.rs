@@ -54,6 +54,7 @@ fn pull(peer: &mut SinglePeer, from: StartPosition) -> Result<Answer, Error> {
         wait_ms: 0,
         replica: None,
         leader: false,
+        isolation: Default::default(),
     }))
 }
 

@@ -1,6 +1,6 @@
 //! Commits the offsets of consumer groups, and returns them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hcube_api::{Code, Problem};
@@ -11,10 +11,10 @@ use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
 use kacrab_protocol::generated::{
-    ErrorCode, OffsetCommitRequestData, OffsetCommitRequestPartition, OffsetCommitResponseData,
-    OffsetCommitResponsePartition, OffsetCommitResponseTopic, OffsetDeleteRequestData,
-    OffsetDeleteResponseData, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
-    OffsetFetchRequestData, OffsetFetchRequestTopics, OffsetFetchResponseData, OffsetFetchResponseGroup,
+    ErrorCode, OffsetCommitRequestData, OffsetCommitResponseData, OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic, OffsetDeleteRequestData, OffsetDeleteResponseData,
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic, OffsetFetchRequestData,
+    OffsetFetchRequestTopics, OffsetFetchResponseData, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
@@ -40,7 +40,15 @@ pub(in crate::kafka) async fn commit(
         let key = TopicKey::new(topic.name, topic.topic_id);
         let found = key.find(&context.broker, SUBSCRIBE).await.map_err(|error| error.code(topic_code));
         let partitions = topic.partitions.iter().map(|partition| {
-            let commit = found.clone().and_then(|topic| commit_of(&context, &topic, partition));
+            let commit = found.clone().and_then(|topic| {
+                commit_of(
+                    &context,
+                    &topic,
+                    partition.partition_index,
+                    partition.committed_offset,
+                    partition.committed_metadata.as_ref(),
+                )
+            });
             let code = commit.map(|commit| commits.push(commit)).err().unwrap_or(error::NONE);
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition.partition_index)
@@ -62,22 +70,22 @@ pub(in crate::kafka) async fn commit(
     OffsetCommitResponseData::default().with_topics(topics)
 }
 
-fn commit_of(
+pub(super) fn commit_of(
     context: &KafkaContext,
     topic: &Topic,
-    wanted: &OffsetCommitRequestPartition,
+    index: i32,
+    offset: i64,
+    metadata: Option<&KafkaString>,
 ) -> Result<(TopicId, u16, Commit), i16> {
-    let partition =
-        existing_partition(topic, wanted.partition_index).map_err(|problem| error::code(&problem))?;
-    let metadata = wanted.committed_metadata.as_ref().map(ToString::to_string).unwrap_or_default();
+    let partition = existing_partition(topic, index).map_err(|problem| error::code(&problem))?;
+    let metadata = metadata.map(ToString::to_string).unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(ErrorCode::OffsetMetadataTooLarge.into());
     }
-    if wanted.committed_offset < 0 && context.broker.handle.meta().feature_level < feature::KAFKA_COORDINATOR
-    {
+    if offset < 0 && context.broker.handle.meta().feature_level < feature::KAFKA_COORDINATOR {
         return Err(ErrorCode::OffsetOutOfRange.into());
     }
-    Ok((topic.id, partition, new_commit(topic, wanted.committed_offset, metadata)))
+    Ok((topic.id, partition, new_commit(topic, offset, metadata)))
 }
 
 /// Deletes committed offsets of partitions that no consumer of the group reads.
@@ -132,7 +140,15 @@ pub(in crate::kafka) async fn fetch(
             let key = |name| TopicKey::new(name, KafkaUuid::ZERO);
             topics.into_iter().map(|topic| (key(topic.name), topic.partition_indexes)).collect()
         });
-        return match fetch_group(&context, &request.group_id, MemberRef::default(), topics.clone()).await {
+        return match fetch_group(
+            &context,
+            &request.group_id,
+            MemberRef::default(),
+            topics.clone(),
+            request.require_stable,
+        )
+        .await
+        {
             Ok(topics) => OffsetFetchResponseData::default()
                 .with_topics(topics.into_iter().map(topic_before_v8).collect()),
             // The first version only has error codes for partitions.
@@ -154,16 +170,44 @@ pub(in crate::kafka) async fn fetch(
             .map(|topics| topics.into_iter().map(|topic| (key(&topic), topic.partition_indexes)).collect());
         let response = OffsetFetchResponseGroup::default();
         let sender = group.member_id.map(|id| member(&id, None, group.member_epoch)).unwrap_or_default();
-        let response = match fetch_group(&context, &group.group_id, sender, wanted).await {
-            Ok(topics) => response.with_topics(topics.into_iter().map(topic_since_v8).collect()),
-            Err(code) => response.with_error_code(code),
-        };
+        let response =
+            match fetch_group(&context, &group.group_id, sender, wanted, request.require_stable).await {
+                Ok(topics) => response.with_topics(topics.into_iter().map(topic_since_v8).collect()),
+                Err(code) => response.with_error_code(code),
+            };
         groups.push(response.with_group_id(group.group_id));
     }
     OffsetFetchResponseData::default().with_groups(groups)
 }
 
 async fn fetch_group(
+    context: &KafkaContext,
+    group: &KafkaString,
+    sender: MemberRef,
+    wanted: Wanted,
+    requires_stable: bool,
+) -> Result<Vec<FetchedTopic>, i16> {
+    let broker = &context.broker;
+    // First, so that a transaction that ends meanwhile is either unstable or among the offsets.
+    let unstable = match broker.kafka_group(group.as_str()) {
+        Ok(id) if requires_stable => {
+            broker.unstable_partitions(&id).await.map_err(|problem| code(&problem.into()))?
+        }
+        _ => BTreeSet::new(),
+    };
+    let mut topics = fetch_committed(context, group, sender, wanted).await?;
+    for topic in topics.iter_mut().filter(|_| !unstable.is_empty()) {
+        let Ok(found) = topic.key.find(broker, SUBSCRIBE).await else { continue };
+        let is_unstable =
+            |index: i32| u16::try_from(index).is_ok_and(|index| unstable.contains(&(found.id, index)));
+        for (_, commit) in topic.partitions.iter_mut().filter(|(index, _)| is_unstable(*index)) {
+            *commit = Err(ErrorCode::UnstableOffsetCommit.into());
+        }
+    }
+    Ok(topics)
+}
+
+async fn fetch_committed(
     context: &KafkaContext,
     group: &KafkaString,
     sender: MemberRef,
@@ -204,7 +248,7 @@ async fn fetch_group(
 }
 
 /// The error code of a problem with a topic.
-fn topic_code(problem: &Problem) -> i16 {
+pub(in crate::kafka) fn topic_code(problem: &Problem) -> i16 {
     error::code_or(problem, ErrorCode::CoordinatorLoadInProgress)
 }
 

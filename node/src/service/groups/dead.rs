@@ -71,7 +71,14 @@ impl GroupClient {
         runs: Vec<DeadRun>,
     ) -> Result<(Vec<DeadMessage>, Vec<Range<u64>>), Problem> {
         let (broker, topic) = (self.broker.clone(), Arc::clone(&self.topic));
-        let reader = TopicReader { broker, topic, replica: None, leader: false, skips_deleted: false };
+        let reader = TopicReader {
+            broker,
+            topic,
+            replica: None,
+            leader: false,
+            skips_deleted: false,
+            isolation: Default::default(),
+        };
         let (mut messages, mut holes) = (Vec::new(), Vec::new());
         for DeadRun { first, end, dead } in runs {
             let left = PARTITION_MESSAGES_MAX - messages.len();

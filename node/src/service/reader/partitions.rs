@@ -61,7 +61,14 @@ pub(crate) async fn resolve_offsets(
     let (broker, topic) = (broker.clone(), Arc::clone(topic));
     let skips_deleted = !matches!(start, Start::Offset(_));
     let partitions = only.map_or(0..topic.partitions, |partition| partition..partition + 1);
-    let reader = &TopicReader { broker, topic, replica: None, leader: true, skips_deleted };
+    let reader = &TopicReader {
+        broker,
+        topic,
+        replica: None,
+        leader: true,
+        skips_deleted,
+        isolation: Default::default(),
+    };
     let resolve = |partition| async move {
         match start_position(start, partition) {
             StartPosition::Earliest => Ok((partition, 0)),

@@ -158,7 +158,7 @@ impl TopicReader {
 /// Examines the batches below `end`. Returns the offset behind the chunk as well.
 fn examine_all(mut search: Search, chunk: &TopicChunk, end: u64) -> Result<(Search, u64), Problem> {
     let frames = chunk.stored_frames()?;
-    for frame in frames.iter().filter(|frame| frame.base_offset < end) {
+    for frame in frames.iter().filter(|frame| frame.base_offset < end && frame.batch.messages_count() > 0) {
         search.examine(frame).map_err(|error| damaged(&error))?;
     }
     Ok((search, frames.last().map_or(end, BatchFrame::end)))

@@ -113,7 +113,8 @@ fn take_oldest(queues: &mut [Queue]) -> Option<BufferedChunk> {
     let count = queue.batches.iter().take_while(|batch| batch.timestamp_ms <= until_ms).count();
     let Queue { partition, from, high_watermark, log_start, .. } = *queue;
     let batches = queue.batches.drain(..count).collect();
-    let chunk = TopicChunk { partition, from, batches, high_watermark, log_start, path: Vec::new() };
+    let chunk =
+        TopicChunk { partition, from, batches, high_watermark, ends: None, log_start, path: Vec::new() };
     queue.from = chunk.next_offset().unwrap_or(from);
     let shared = Arc::new(SharedChunk::new(chunk, queue.from));
     Some(BufferedChunk { shared, memory: queue.memory.clone() })

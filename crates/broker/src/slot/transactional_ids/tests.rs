@@ -72,7 +72,8 @@ fn a_producer_continues_after_a_timeout_but_not_after_its_successor_has_started(
 
 #[test]
 fn the_last_epoch_is_followed_by_a_new_number() {
-    let first = TransactionChange::Init { timeout_ms: 1, current: None, fresh: at(EPOCH_MAX), sequence: None };
+    let first =
+        TransactionChange::Init { timeout_ms: 1, current: None, fresh: at(EPOCH_MAX), sequence: None };
     run(&[
         (first, Ok(Producer(at(EPOCH_MAX)))),
         (join(EPOCH_MAX), OPEN),

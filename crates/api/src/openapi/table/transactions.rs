@@ -1,0 +1,68 @@
+//! Endpoints for transactions.
+
+use http::Method;
+
+use super::super::endpoint::{Endpoint, Operation, ParameterLocation, RequestContent, of};
+use super::{ROUTING, json_response, parameter, problems, row};
+use crate::error::Code;
+use crate::json::NameSchema;
+use crate::messages::IncomingMessage;
+use crate::transactions::{AtomicAck, TransactionList};
+use crate::{media, paths};
+
+const PUBLISH: [Code; 11] = [
+    Code::InvalidName,
+    Code::UnknownTopic,
+    Code::UnknownPartition,
+    Code::InvalidArgument,
+    Code::InvalidJson,
+    Code::MessageTooLarge,
+    Code::BatchTooLarge,
+    Code::Fenced,
+    Code::LimitReached,
+    Code::DiskFull,
+    Code::PublishUnknown,
+];
+
+pub(super) fn rows() -> Vec<Endpoint> {
+    let query = |name, schema, doc| parameter(ParameterLocation::Query, name, schema, doc);
+    vec![
+        Endpoint {
+            parameters: vec![
+                query("topic", of::<NameSchema>(), "The topic of the messages that do not name their own."),
+                query(
+                    "publisher",
+                    of::<NameSchema>(),
+                    "A name for the publisher, which sends one request at a time. Needs `sequence`.",
+                ),
+                query(
+                    "sequence",
+                    of::<u64>(),
+                    "Rises with each request of the publisher. A repeated request stores nothing twice.",
+                ),
+            ],
+            request: Some(RequestContent {
+                content: vec![(media::NDJSON, of::<IncomingMessage<'_>>())],
+                optional: false,
+            }),
+            responses: vec![json_response(200, "All messages are committed.", of::<AtomicAck>())],
+            problems: problems(&[&PUBLISH, &ROUTING]),
+            ..row(
+                Operation::PublishAtomically,
+                Method::POST,
+                paths::PUBLISH,
+                "Publish to several topics, all or nothing",
+            )
+        },
+        Endpoint {
+            responses: vec![json_response(200, "Those of the client's namespace.", of::<TransactionList>())],
+            problems: problems(&[&ROUTING]),
+            ..row(
+                Operation::ListTransactions,
+                Method::GET,
+                paths::TRANSACTIONS,
+                "List the transactions that have not ended",
+            )
+        },
+    ]
+}

@@ -1,0 +1,93 @@
+use hcube_core::ids::NodeId;
+
+use super::super::tests::{TestCluster, batch, publish};
+use super::*;
+use crate::Event;
+use crate::request::TopicRef;
+use crate::transaction::{TransactionAnswer, TransactionRef, TransactionalPublish};
+
+const PRODUCER: ProducerEpoch = ProducerEpoch { number: 7, epoch: 0 };
+
+fn id() -> TransactionalId {
+    TransactionalId { scope: String::new(), name: "copier".to_owned() }
+}
+
+fn transact(cluster: &mut TestCluster, change: TransactionChange) -> Result<Answer, Error> {
+    cluster.request(NodeId(1), Request::Transact { id: id(), change }).result
+}
+
+fn write(cluster: &mut TestCluster, topic: &TopicRef, sequence: u64, joins: bool) -> Result<Answer, Error> {
+    let transaction = TransactionRef { id: id(), producer: PRODUCER, joins };
+    let publish = TransactionalPublish {
+        topic: topic.clone(),
+        partition: 0,
+        batch: batch(0, sequence, 1),
+        transaction,
+        is_held: false,
+    };
+    cluster.request(NodeId(1), Request::PublishInTransaction(Box::new(publish))).result
+}
+
+/// A cluster whose only partition has an open transaction with one record.
+fn with_open_transaction() -> (TestCluster, TopicRef) {
+    let mut cluster = TestCluster::new(3);
+    let topic = cluster.create_topic("orders");
+    transact(
+        &mut cluster,
+        TransactionChange::Init { timeout_ms: 600_000, current: None, fresh: PRODUCER, sequence: None },
+    )
+    .unwrap();
+    assert_eq!(
+        write(&mut cluster, &topic, 0, false),
+        Err(TransactionError::InvalidState.into()),
+        "it has not joined"
+    );
+    write(&mut cluster, &topic, 0, true).unwrap();
+    (cluster, topic)
+}
+
+/// The ends of the partition for hcube's readers, and for those of Kafka.
+fn ends(cluster: &TestCluster, topic: &TopicRef) -> (u64, u64) {
+    let (shard, leader) = cluster.slot_of(topic);
+    let state = cluster.peers[&leader].slots[&shard].slot.partition((topic.id, 0)).unwrap();
+    (state.visible_end(), state.isolated_ends().unwrap().committed)
+}
+
+#[test]
+fn a_transaction_ends_on_a_full_disk_and_its_producer_reads_its_commit() {
+    let (mut cluster, topic) = with_open_transaction();
+    assert_eq!(
+        cluster.request(NodeId(1), publish(&topic, batch(0, 1, 1))).result,
+        Err(TransactionError::InvalidState.into())
+    );
+    for node in (1..=3).map(NodeId) {
+        cluster.event(node, Event::Disk { pressure: Vec::new(), full: true });
+    }
+    assert_eq!(ends(&cluster, &topic), (0, 0));
+    let committed =
+        transact(&mut cluster, TransactionChange::Decide { producer: PRODUCER, commits: true, fresh: None });
+    assert_eq!(committed, Ok(Answer::Transaction(TransactionAnswer::Producer(PRODUCER))));
+    assert_eq!(ends(&cluster, &topic), (1, 2));
+}
+
+#[test]
+fn a_participant_aborts_a_transaction_that_its_coordinator_has_lost() {
+    let (mut cluster, topic) = with_open_transaction();
+    (0..300).for_each(|_| cluster.tick());
+    assert_eq!(ends(&cluster, &topic), (0, 0), "the coordinator still has it");
+    let oldest = cluster.peers[&cluster.slot_of(&topic).1].status().oldest_transaction;
+    assert_eq!(oldest.map(|oldest| oldest.id), Some(id()));
+    // As after an unsafe recovery.
+    let shard = id().slot(2).into();
+    let serial = cluster.peers[&NodeId(1)].slots[&shard]
+        .slot
+        .transactional_ids()
+        .get(&id())
+        .unwrap()
+        .transaction
+        .as_ref()
+        .unwrap()
+        .serial;
+    transact(&mut cluster, TransactionChange::Complete { serial }).unwrap();
+    cluster.wait_until(|cluster| ends(cluster, &topic) == (0, 2));
+}

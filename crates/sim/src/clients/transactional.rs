@@ -1,0 +1,303 @@
+//! Transactional producers of both protocols, with zombies and requests that they give up. Each has one request at a time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use hcube_broker::request::TopicRef;
+use hcube_broker::transaction::{
+    EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
+    TransactionRef, TransactionalId, TransactionalPublish,
+};
+use hcube_broker::{Answer, Error, Request};
+use hcube_core::feature;
+use hcube_core::ids::ProducerId;
+use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_core::rng::Rng;
+use hcube_core::topic::slot_of;
+
+use super::publisher::encode;
+use crate::invariants::ledger::{Attempted, HELD_PARTITION, Ledger};
+use crate::invariants::{check, violated};
+use crate::streams::once_in;
+
+const TIMEOUT_MS: u32 = 2_500;
+/// Keys that are written at one time. The window moves on, so that a lost value is not repaired by a later one.
+const KEYS: u64 = 8;
+
+/// What a producer works with.
+pub(crate) struct LedgerContext<'c> {
+    pub topic: &'c TopicRef,
+    pub slots: u16,
+    pub ledger: &'c mut Ledger,
+    pub starts: &'c mut Starts,
+    pub rng: &'c mut Rng,
+    pub now_us: u64,
+}
+
+/// The requests with which processes have taken over one transactional ID.
+#[derive(Debug, Default)]
+pub(crate) struct Starts {
+    sent: u64,
+    acknowledged: u64,
+    /// The number of the last one that was acknowledged.
+    latest: u64,
+}
+
+impl LedgerContext<'_> {
+    /// A few records of a transaction.
+    pub fn records(&mut self, transaction: usize) -> Vec<Record> {
+        let record = |rng: &mut Rng| Record {
+            key: Some((transaction as u64 / 2 + rng.below(KEYS)).to_string().into()),
+            headers: Vec::new(),
+            value: format!("{transaction:0$}", usize::try_from(rng.below(100)).expect("small")).into(),
+        };
+        (0..=self.rng.below(2)).map(|_| record(self.rng)).collect()
+    }
+
+    /// Its epochs end soon.
+    fn fresh(&mut self) -> ProducerEpoch {
+        ProducerEpoch { epoch: EPOCH_MAX - 4, ..ProducerEpoch::first(self.rng.next_u64()) }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum ProducerStep {
+    Init,
+    Join(u16),
+    Write(u16, Vec<Record>),
+    /// A write whose response is not awaited.
+    GiveUp(u16, Vec<Record>),
+    Sleep {
+        until_us: u64,
+    },
+    End {
+        commits: bool,
+    },
+}
+
+/// One process with a transactional ID.
+#[derive(Debug)]
+pub(crate) struct SimTransactor {
+    id: TransactionalId,
+    /// Whether it uses the protocol of KIP-890.
+    pub is_modern: bool,
+    producer: Option<ProducerEpoch>,
+    /// How many starts had been sent when its own was sent, and when that was acknowledged.
+    start: (u64, u64),
+    sequences: BTreeMap<u16, u64>,
+    transaction: usize,
+    steps: VecDeque<ProducerStep>,
+    attempts: u32,
+    pub is_fenced: bool,
+}
+
+impl SimTransactor {
+    pub fn new(name: usize, is_modern: bool) -> Self {
+        Self {
+            id: TransactionalId { scope: String::new(), name: name.to_string() },
+            is_modern,
+            producer: None,
+            start: (0, 0),
+            sequences: BTreeMap::new(),
+            transaction: 0,
+            steps: [ProducerStep::Init].into(),
+            attempts: 0,
+            is_fenced: false,
+        }
+    }
+
+    fn plan(&mut self, context: &mut LedgerContext<'_>) {
+        let serials = (!self.is_modern).then(BTreeSet::new);
+        self.transaction =
+            context.ledger.begin(Attempted { producer: self.producer, serials, ..Attempted::default() });
+        for _ in 0..=context.rng.below(4) {
+            let partition = u16::try_from(context.rng.below(u64::from(HELD_PARTITION) + 1)).expect("small");
+            self.steps.extend((!self.is_modern).then_some(ProducerStep::Join(partition)));
+            let records = context.records(self.transaction);
+            if once_in(context.rng, 15) {
+                let end =
+                    if self.is_modern { ProducerStep::End { commits: false } } else { ProducerStep::Init };
+                return self.steps.extend([ProducerStep::GiveUp(partition, records), end]);
+            }
+            self.steps.push_back(ProducerStep::Write(partition, records));
+            if once_in(context.rng, 25) {
+                let until_us = context.now_us + context.rng.below(1_500 * u64::from(TIMEOUT_MS));
+                self.steps.push_back(ProducerStep::Sleep { until_us });
+            }
+        }
+        self.steps.push_back(ProducerStep::End { commits: !once_in(context.rng, 3) });
+    }
+
+    /// The next request, and whether its response is awaited. A step is repeated until it has one.
+    pub fn request(&mut self, context: &mut LedgerContext<'_>) -> Option<(Request, bool)> {
+        if self.steps.is_empty() {
+            self.plan(context);
+        }
+        self.attempts += 1;
+        let step = self.steps.front()?.clone();
+        let change = match (step, self.producer) {
+            (ProducerStep::Init, current) | (_, current @ None) => {
+                if current.is_none() {
+                    context.starts.sent += 1;
+                    self.start.0 = context.starts.sent;
+                }
+                TransactionChange::Init {
+                    timeout_ms: TIMEOUT_MS,
+                    current,
+                    fresh: context.fresh(),
+                    sequence: None,
+                }
+            }
+            (ProducerStep::Join(partition), Some(producer)) => {
+                let slot = slot_of(&context.topic.name, partition, context.slots);
+                TransactionChange::Join {
+                    producer,
+                    participants: vec![Participant { partition: (context.topic.id, partition), slot }],
+                }
+            }
+            (ProducerStep::Write(partition, records), Some(producer)) => {
+                return Some((self.write(context, producer, partition, &records), true));
+            }
+            (ProducerStep::GiveUp(partition, records), Some(producer)) => {
+                self.next_step();
+                return Some((self.write(context, producer, partition, &records), false));
+            }
+            (ProducerStep::Sleep { until_us }, _) => {
+                if context.now_us >= until_us {
+                    self.next_step();
+                }
+                return None;
+            }
+            (ProducerStep::End { commits }, Some(producer)) => {
+                let is_replaced = context.starts.latest > self.start.1;
+                context.ledger.transactions[self.transaction].may_commit |= commits && !is_replaced;
+                TransactionChange::Decide {
+                    producer,
+                    commits,
+                    fresh: self.is_modern.then(|| context.fresh()),
+                }
+            }
+        };
+        Some((Request::Transact { id: self.id.clone(), change }, true))
+    }
+
+    fn write(
+        &self,
+        context: &LedgerContext<'_>,
+        producer: ProducerEpoch,
+        partition: u16,
+        records: &[Record],
+    ) -> Request {
+        let is_held = partition == HELD_PARTITION;
+        let batch = if is_held {
+            Batch::build(BatchProducer::default(), records).expect("small batches are valid")
+        } else {
+            let sequence = self.sequences.get(&partition).copied().unwrap_or_default();
+            let writer = BatchProducer {
+                id: ProducerId(producer.number.into()),
+                epoch: producer.epoch.into(),
+                sequence,
+            };
+            encode(writer, records, !self.is_modern, feature::NEWEST)
+        };
+        let transaction = TransactionRef { id: self.id.clone(), producer, joins: self.is_modern };
+        Request::PublishInTransaction(Box::new(TransactionalPublish {
+            topic: context.topic.clone(),
+            partition,
+            batch,
+            transaction,
+            is_held,
+        }))
+    }
+
+    fn next_step(&mut self) {
+        self.steps.pop_front();
+        self.attempts = 0;
+    }
+
+    fn set_producer(&mut self, producer: ProducerEpoch) {
+        if self.producer.replace(producer) != Some(producer) {
+            self.sequences.clear();
+        }
+    }
+
+    pub fn handle_result(&mut self, context: &mut LedgerContext<'_>, result: Result<Answer, Error>) {
+        let Some(step) = self.steps.front().cloned() else { return };
+        let answer = match result {
+            Ok(answer) => answer,
+            Err(error) if error.is_transient() || error == Error::StateFull => return,
+            Err(error) => return self.handle_refusal(context, &step, &error),
+        };
+        // In the older protocol, a late end or held batch would reach the next transaction. Only a new epoch prevents that.
+        let is_dangerous = matches!(step, ProducerStep::End { .. } | ProducerStep::Write(HELD_PARTITION, _));
+        if is_dangerous && self.attempts > 1 && !self.is_modern {
+            self.steps.push_back(ProducerStep::Init);
+        }
+        self.next_step();
+        let transaction = context.ledger.transactions.get_mut(self.transaction);
+        match (step, answer, transaction) {
+            (ProducerStep::Init, Answer::Transaction(TransactionAnswer::Producer(producer)), _) => {
+                if self.producer.is_none() {
+                    context.starts.acknowledged += 1;
+                    context.starts.latest = context.starts.latest.max(self.start.0);
+                    self.start.1 = context.starts.sent;
+                }
+                self.set_producer(producer);
+            }
+            (
+                ProducerStep::Join(_),
+                Answer::Transaction(TransactionAnswer::Serial(serial)),
+                Some(transaction),
+            ) => {
+                transaction.serials.get_or_insert_default().insert(serial);
+            }
+            (ProducerStep::Write(HELD_PARTITION, _), Answer::Done, Some(transaction)) => {
+                transaction.has_held = true
+            }
+            (
+                ProducerStep::Write(partition, records),
+                Answer::Published { base_offset, .. },
+                Some(transaction),
+            ) => {
+                *self.sequences.entry(partition).or_default() += records.len() as u64;
+                transaction
+                    .records
+                    .extend((base_offset..).zip(records).map(|(offset, record)| (partition, offset, record)));
+            }
+            (
+                ProducerStep::End { commits },
+                Answer::Transaction(TransactionAnswer::Producer(next)),
+                Some(transaction),
+            ) => {
+                transaction.told = Some(commits);
+                if self.is_modern {
+                    self.set_producer(next);
+                }
+            }
+            (step, answer, _) => {
+                violated("responses are correct", &format!("{step:?} got the response {answer:?}"))
+            }
+        }
+    }
+
+    fn handle_refusal(&mut self, context: &mut LedgerContext<'_>, step: &ProducerStep, error: &Error) {
+        let is_expected = matches!(
+            error,
+            Error::Fenced { .. }
+                | Error::Transaction(TransactionError::Fenced | TransactionError::InvalidState)
+        );
+        check!("responses are correct", is_expected, "{step:?} of {self:?} failed: {error}");
+        let is_alone =
+            context.starts.sent == context.starts.acknowledged && context.starts.sent == self.start.0;
+        match step {
+            ProducerStep::Init => {
+                check!("a producer continues after a timeout", !is_alone, "{self:?} is fenced");
+                self.is_fenced = true;
+            }
+            ProducerStep::End { commits: true } if is_alone && self.is_modern => {
+                context.ledger.transactions[self.transaction].told = Some(false);
+            }
+            _ => {}
+        }
+        (self.steps, self.attempts) = ([ProducerStep::Init].into(), 0);
+    }
+}

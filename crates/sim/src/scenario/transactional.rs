@@ -1,0 +1,421 @@
+//! The run of a topic with transactions. In half of the runs it is compacted too.
+
+use std::collections::BTreeMap;
+
+use hcube_broker::request::{Pull, StartPosition, TopicInfo, TopicRef};
+use hcube_broker::slot::SlotStateMachine;
+use hcube_broker::transaction::{Isolation, TransactionChange};
+use hcube_broker::{Answer, Error, Request, RequestId};
+use hcube_core::ids::{NodeId, ProducerId, ShardId, Slot, TopicId};
+use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
+use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_core::topic::{Retention, slot_of};
+
+use super::absence::{Absence, keep_away};
+use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
+use crate::admin::Administrator;
+use crate::clients::send_until_ok;
+use crate::clients::transactional::{LedgerContext, SimTransactor, Starts};
+use crate::convergence::differences;
+use crate::faults;
+use crate::invariants::access::set_quotas;
+use crate::invariants::ledger::{Attempted, HELD_PARTITION, Ledger};
+use crate::invariants::tables::{self, Records};
+use crate::invariants::{check, violated};
+use crate::report::TransactionReport;
+use crate::simulation::Simulation;
+use crate::streams::{once_in, pick};
+
+const SLOTS: u16 = 2;
+const ABORTED_MAX: usize = 6;
+const IDS: usize = 4;
+const TIMEOUT_MS: u32 = 1_500;
+
+/// Runs a scenario with transactions.
+///
+/// # Panics
+/// If an invariant is violated. The message contains its name.
+#[must_use]
+pub fn run_transactional(scenario: &Scenario) -> TransactionReport {
+    let mut run = TransactionalRun::new(scenario);
+    run.chaos(2 * scenario.chaos_ms);
+    run.heal();
+    run.check()
+}
+
+enum LedgerClient {
+    /// With the number of its ID.
+    Transactor(usize, Box<SimTransactor>),
+    /// Publishes without transactions. A batch in flight has its number in the ledger.
+    Plain {
+        partition: u16,
+        sequence: u64,
+        in_flight: Option<(usize, Vec<Record>)>,
+    },
+    Reader {
+        partition: u16,
+        isolation: Isolation,
+        next: u64,
+    },
+}
+
+struct TransactionalRun {
+    sim: Simulation,
+    admin: Administrator,
+    topic: TopicRef,
+    is_compacted: bool,
+    clients: Vec<LedgerClient>,
+    starts: [Starts; IDS],
+    /// The client of each request, and when it was sent.
+    requests: BTreeMap<RequestId, (usize, u64)>,
+    /// Copies of requests, by the time at which they arrive.
+    delayed: BTreeMap<u64, Request>,
+    ledger: Ledger,
+    absence: Option<Absence>,
+    is_healing: bool,
+}
+
+impl TransactionalRun {
+    fn new(scenario: &Scenario) -> Self {
+        let mut sim = simulation(&Scenario { slots: SLOTS, ..scenario.clone() }, |setup| {
+            setup.meta.feature_level = crate::machine::NEW_LEVEL;
+            setup.config.retention_ticks = 5;
+            setup.config.aborted_max = ABORTED_MAX;
+            setup.config.compaction_step_bytes = 1 << 10;
+            setup.config.fetch_bytes = 2 << 10;
+        });
+        let topic = TopicRef { name: "ledger".parse().expect("valid"), id: TopicId(1), version: 2 };
+        let is_compacted = once_in(&mut sim.streams.shape, 2);
+        let annotations = [(CLEANUP_POLICY, "compact"), (COMPACTED, "true"), (LAG_MAX, "300")]
+            .into_iter()
+            .filter(|_| is_compacted);
+        let annotations = annotations.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let info = TopicInfo {
+            id: topic.id,
+            name: topic.name.clone(),
+            partitions: HELD_PARTITION + 1,
+            retention: Retention::default(),
+            version: topic.version,
+            owner: String::new(),
+            groups: Vec::new(),
+        };
+        send_until_ok(&mut sim, &Request::ChangeAccess(set_quotas()));
+        send_until_ok(&mut sim, &Request::PutTopic { topic: Box::new(info), is_new: true, annotations });
+        let mut clients: Vec<_> = (0..IDS)
+            .map(|id| LedgerClient::Transactor(id, Box::new(SimTransactor::new(id, id % 2 == 0))))
+            .collect();
+        clients.push(LedgerClient::Plain { partition: 0, sequence: 0, in_flight: None });
+        for partition in 0..=HELD_PARTITION {
+            clients.extend(
+                [Isolation::Visible, Isolation::Committed].map(|isolation| LedgerClient::Reader {
+                    partition,
+                    isolation,
+                    next: 0,
+                }),
+            );
+        }
+        Self {
+            sim,
+            admin: Administrator::default(),
+            topic,
+            is_compacted,
+            clients,
+            starts: Default::default(),
+            requests: BTreeMap::new(),
+            delayed: BTreeMap::new(),
+            ledger: Ledger::default(),
+            absence: None,
+            is_healing: false,
+        }
+    }
+
+    fn client(&mut self, number: usize) -> (&mut LedgerClient, LedgerContext<'_>) {
+        let client = &mut self.clients[number];
+        let starts = &mut self.starts[if let LedgerClient::Transactor(id, _) = client { *id } else { 0 }];
+        let (rng, now_us) = (&mut self.sim.streams.clients, self.sim.time_us);
+        (
+            client,
+            LedgerContext { topic: &self.topic, slots: SLOTS, ledger: &mut self.ledger, starts, rng, now_us },
+        )
+    }
+
+    /// Sends a request for each idle client, and the delayed ones that are due.
+    fn send_all(&mut self, targets: &[usize]) {
+        let now_us = self.sim.time_us;
+        self.requests.retain(|_, (_, sent_us)| *sent_us + 1_000 * u64::from(TIMEOUT_MS + 100) > now_us);
+        for number in 0..self.clients.len() {
+            if self.requests.values().all(|(busy, _)| *busy != number) {
+                self.send(number, targets);
+            }
+        }
+        for (_, request) in self.delayed.extract_if(..=now_us, |_, _| true) {
+            if let Some(at) = pick(&mut self.sim.streams.clients, targets) {
+                self.sim.send_request(at, request, TIMEOUT_MS);
+            }
+        }
+    }
+
+    fn send(&mut self, number: usize, targets: &[usize]) {
+        let is_healing = self.is_healing;
+        let (client, mut context) = self.client(number);
+        let Some(at) = pick(context.rng, targets) else { return };
+        let mut may_be_late = false;
+        let request = match client {
+            // In the end, all producers vanish.
+            LedgerClient::Transactor(_, producer) if producer.is_fenced || is_healing => return,
+            LedgerClient::Transactor(_, producer) => {
+                let Some((request, is_awaited)) = producer.request(&mut context) else { return };
+                may_be_late = match &request {
+                    Request::Transact { change, .. } => {
+                        producer.is_modern && !matches!(change, TransactionChange::Init { .. })
+                    }
+                    Request::PublishInTransaction(publish) => producer.is_modern || !publish.is_held,
+                    _ => false,
+                };
+                if !is_awaited {
+                    let due_us = context.now_us + context.rng.below(200_000);
+                    self.delayed.insert(due_us, request);
+                    return;
+                }
+                request
+            }
+            LedgerClient::Plain { in_flight: None, .. } if is_healing || !once_in(context.rng, 4) => return,
+            LedgerClient::Plain { partition, sequence, in_flight } => {
+                let (_, records) = in_flight.get_or_insert_with(|| {
+                    let number = context.ledger.begin(Attempted::default());
+                    (number, context.records(number))
+                });
+                let batch = Batch::build(
+                    BatchProducer { id: ProducerId(1), epoch: 0, sequence: *sequence },
+                    &*records,
+                );
+                Request::Publish {
+                    topic: context.topic.clone(),
+                    partition: *partition,
+                    batch: batch.expect("small batches are valid"),
+                }
+            }
+            LedgerClient::Reader { partition, isolation, next } => {
+                if once_in(context.rng, 40) {
+                    *next = 0;
+                }
+                let wait_ms = if once_in(context.rng, 2) { 300 } else { 0 };
+                Request::Pull(Pull { wait_ms, ..pull(context.topic, *partition, *next, *isolation, None) })
+            }
+        };
+        if may_be_late && once_in(context.rng, 8) {
+            let due_us = context.now_us + context.rng.below(1_000_000);
+            self.delayed.insert(due_us, request.clone());
+        }
+        let id = self.sim.send_request(at, request, TIMEOUT_MS);
+        self.requests.insert(id, (number, self.sim.time_us));
+    }
+
+    fn handle_result(&mut self, number: usize, result: Result<Answer, Error>) {
+        let (client, mut context) = self.client(number);
+        match (client, result) {
+            (LedgerClient::Transactor(_, producer), result) => {
+                let goes_on = result.is_ok();
+                producer.handle_result(&mut context, result);
+                if goes_on && !once_in(context.rng, 3) {
+                    self.send(number, &known_machines(&self.sim));
+                }
+            }
+            (_, Err(error)) if error.is_transient() || error == Error::StateFull => {}
+            (
+                LedgerClient::Plain { partition, sequence, in_flight },
+                Ok(Answer::Published { base_offset, .. }),
+            ) => {
+                let (number, records) = in_flight.take().expect("only a batch in flight is acknowledged");
+                *sequence += records.len() as u64;
+                let placed =
+                    (base_offset..).zip(records).map(|(offset, record)| (*partition, offset, record));
+                context.ledger.transactions[number].records.extend(placed);
+            }
+            (LedgerClient::Reader { partition, next, .. }, Ok(Answer::Pulled { from, batches, .. })) => {
+                let (records, end) = tables::records(from, &batches);
+                context.ledger.observe_read(*partition, from..end, records);
+                *next = end;
+            }
+            (_, other) => {
+                violated("responses are correct", &format!("client {number} got the response {other:?}"))
+            }
+        }
+    }
+
+    fn slots(sim: &Simulation) -> impl Iterator<Item = &SlotStateMachine> {
+        let peers = sim.machines.iter().filter_map(|machine| machine.peer());
+        peers.flat_map(|peer| (0..SLOTS).filter_map(|slot| peer.slot(Slot(slot).into())))
+    }
+
+    fn run_for(&mut self, us: u64) {
+        let until = self.sim.time_us + us;
+        while self.sim.step(until) {
+            Self::slots(&self.sim).for_each(|slot| self.ledger.observe_slot(slot));
+            for (id, reply) in std::mem::take(&mut self.sim.replies) {
+                match self.requests.remove(&id) {
+                    Some((number, _)) => self.handle_result(number, reply.result),
+                    None => _ = self.admin.handle_result(&mut self.sim, id, reply.result),
+                }
+            }
+        }
+    }
+
+    fn chaos(&mut self, duration_ms: u64) {
+        let end = self.sim.time_us + 1_000 * duration_ms;
+        while self.sim.time_us < end {
+            let targets = known_machines(&self.sim);
+            if once_in(&mut self.sim.streams.admin, 40) {
+                self.admin.start_random_operation(&mut self.sim, std::slice::from_ref(&self.topic.name));
+            }
+            self.admin.run(&mut self.sim, &targets);
+            if once_in(&mut self.sim.streams.faults, 25) {
+                faults::inject(&mut self.sim, &mut self.admin);
+            }
+            keep_away(&mut self.sim, &mut self.absence, 10_000_000);
+            self.restart_producers();
+            self.send_all(&targets);
+            let pause = 10_000 + self.sim.streams.clients.below(100_000);
+            self.run_for(pause);
+        }
+    }
+
+    /// Starts a process for each ID without one, and sometimes a second one. Its predecessor goes on as a zombie.
+    fn restart_producers(&mut self) {
+        for id in 0..IDS {
+            let runs = |client: &LedgerClient| matches!(client, LedgerClient::Transactor(of, one) if *of == id && !one.is_fenced);
+            let rng = &mut self.sim.streams.clients;
+            if !self.clients.iter().any(runs) || (id > 0 && once_in(rng, 100)) {
+                self.clients
+                    .push(LedgerClient::Transactor(id, Box::new(SimTransactor::new(id, once_in(rng, 2)))));
+            }
+        }
+    }
+
+    /// Ends the faults, and waits until all transactions have ended without their producers.
+    fn heal(&mut self) {
+        self.is_healing = true;
+        self.sim.heal();
+        self.admin.finish(&self.sim);
+        self.run_for(2_000_000);
+        let end = self.sim.time_us + HEALING_US;
+        loop {
+            restart_machines(&mut self.sim, &mut self.admin);
+            let targets = self.sim.running_members();
+            self.send_all(&targets);
+            self.admin.run(&mut self.sim, &targets);
+            self.run_for(100_000);
+            let (open, hanging) = (differences(&self.sim), self.unfinished());
+            if open.is_empty() && hanging.is_none() && self.admin.unfinished().is_empty() {
+                return;
+            }
+            let is_in_time = self.sim.time_us < end;
+            check!(
+                "no transaction hangs",
+                is_in_time || !open.is_empty() || hanging.is_none(),
+                "{hanging:?}"
+            );
+            check!("the cluster recovers", is_in_time, "{open:?}; {:?}", self.admin.unfinished());
+        }
+    }
+
+    fn unfinished(&self) -> Option<String> {
+        if self.clients.iter().any(|client| matches!(client, LedgerClient::Plain { in_flight: Some(_), .. }))
+        {
+            return Some("a publish is not acknowledged".to_owned());
+        }
+        let peers = self.sim.running_members().into_iter().filter_map(|at| self.sim.machines[at].peer());
+        let mut slots = peers.flat_map(|peer| (0..SLOTS).filter_map(|slot| peer.slot(Slot(slot).into())));
+        slots.find_map(|slot| {
+            let coordinated = slot.transactional_ids().iter().find(|(_, state)| state.transaction.is_some());
+            let open = slot
+                .partitions()
+                .find(|(_, state)| !state.open_transactions().is_empty() || state.has_compaction_work());
+            let aborted = slot.aborted_count();
+            (coordinated.is_some() || open.is_some() || aborted > ABORTED_MAX)
+                .then(|| format!("{coordinated:?}, {open:?}, {aborted} aborted"))
+        })
+    }
+
+    fn check(mut self) -> TransactionReport {
+        for partition in 0..=HELD_PARTITION {
+            let shard: ShardId = slot_of(&self.topic.name, partition, SLOTS).into();
+            let placement = self.sim.newest_meta().placement_of(shard).expect("every slot is placed").clone();
+            for replica in placement.replicas() {
+                let isolation = if once_in(&mut self.sim.streams.clients, 2) {
+                    Isolation::Visible
+                } else {
+                    Isolation::Committed
+                };
+                let records = self.read_replica(partition, replica.node, isolation);
+                if partition == HELD_PARTITION && !self.is_compacted {
+                    self.ledger.check_held(&records);
+                }
+                self.ledger.observe_read(partition, 0..u64::MAX, records);
+            }
+        }
+        self.ledger.check(self.is_compacted);
+        let all = self.ledger.transactions.iter().filter(|transaction| transaction.producer.is_some());
+        let committed =
+            all.clone().filter(|transaction| self.ledger.is_committed(transaction)).count() as u64;
+        let is_fenced =
+            |client: &&LedgerClient| matches!(client, LedgerClient::Transactor(_, one) if one.is_fenced);
+        TransactionReport {
+            committed,
+            aborted: all.count() as u64 - committed,
+            fenced: self.clients.iter().filter(is_fenced).count() as u64,
+            trace: self.sim.trace(),
+            events: self.sim.counters,
+        }
+    }
+
+    /// All committed records of one replica.
+    fn read_replica(&mut self, partition: u16, node: NodeId, isolation: Isolation) -> Records {
+        let (mut all, mut next, mut failures) = (Vec::new(), 0, 0);
+        loop {
+            let at = self.sim.machine_of_node(node).expect("each replica runs");
+            let request = Request::Pull(pull(&self.topic, partition, next, isolation, Some(node)));
+            let id = self.sim.send_request(at, request, TIMEOUT_MS);
+            let until = self.sim.time_us + 2_000_000;
+            while !self.sim.replies.contains_key(&id) && self.sim.step(until) {}
+            match self.sim.replies.remove(&id).map(|reply| reply.result) {
+                Some(Ok(Answer::Pulled { batches, high_watermark, .. })) if batches.is_empty() => {
+                    check!(
+                        "readers reach the end",
+                        next == high_watermark,
+                        "{isolation:?} stops at {next} of {high_watermark}"
+                    );
+                    return all;
+                }
+                Some(Ok(Answer::Pulled { batches, .. })) => {
+                    let (records, end) = tables::records(next, &batches);
+                    all.extend(records);
+                    next = end;
+                }
+                other => {
+                    failures += 1;
+                    check!(
+                        "replicas are complete",
+                        failures < 10,
+                        "a replica on {node} cannot be read: {other:?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+fn pull(topic: &TopicRef, partition: u16, from: u64, isolation: Isolation, replica: Option<NodeId>) -> Pull {
+    let from = StartPosition::Offset(from);
+    Pull {
+        topic: topic.clone(),
+        partition,
+        from,
+        max_records: 20,
+        max_bytes: 8 << 10,
+        wait_ms: 0,
+        replica,
+        leader: false,
+        isolation,
+    }
+}

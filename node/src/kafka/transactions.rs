@@ -1,0 +1,201 @@
+//! Translates the requests of transactional producers, in the older protocol and in that of KIP-890.
+
+pub(super) mod admin;
+
+use hcube_api::{Code, Problem};
+use hcube_broker::transaction::{
+    Isolation, Participant, ProducerEpoch, TIMEOUT_MS_MAX, TransactionAnswer, TransactionChange,
+    TransactionRef,
+};
+use kacrab_protocol::generated::{
+    AddOffsetsToTxnRequestData, AddOffsetsToTxnResponseData, AddPartitionsToTxnPartitionResult,
+    AddPartitionsToTxnRequestData, AddPartitionsToTxnResponseData, AddPartitionsToTxnTopicResult,
+    EndTxnRequestData, EndTxnResponseData, ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData,
+};
+use kacrab_protocol::{KafkaString, KafkaUuid};
+
+use super::names::{TopicKey, existing_partition};
+use super::request::KafkaContext;
+use super::{error, groups};
+use crate::service::broker::BrokerClient;
+use crate::service::caller::PUBLISH;
+
+/// From these versions on, clients know the error `ProducerFenced`.
+const INIT_FENCED_VERSION: i16 = 4;
+const FENCED_VERSION: i16 = 2;
+/// From this version on, the end of a transaction returns the next epoch.
+const NEXT_EPOCH_VERSION: i16 = 5;
+
+/// Which records a consumer with this `isolation_level` sees.
+pub(super) fn isolation(broker: &BrokerClient, level: i8) -> Isolation {
+    match level {
+        _ if !broker.has_transactions() => Isolation::Visible,
+        0 => Isolation::Uncommitted,
+        _ => Isolation::Committed,
+    }
+}
+
+/// The transaction that a request names. A negative number or epoch becomes one that no producer has.
+pub(super) fn named(
+    broker: &BrokerClient,
+    id: &KafkaString,
+    number: i64,
+    epoch: i16,
+    joins: bool,
+) -> Result<TransactionRef, Problem> {
+    let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
+    Ok(TransactionRef { id: broker.transactional_id(id.as_str())?, producer, joins })
+}
+
+/// The error code for a request to a coordinator. After `NotCoordinator`, all clients repeat it.
+pub(super) fn code(problem: &Problem, knows_fenced: bool) -> i16 {
+    let code = match problem.code {
+        Code::Fenced if knows_fenced => ErrorCode::ProducerFenced,
+        Code::Forbidden | Code::Unauthorized => ErrorCode::TransactionalIdAuthorizationFailed,
+        Code::InvalidName => ErrorCode::InvalidRequest,
+        Code::Timeout | Code::DiskFull | Code::UnknownTopic => ErrorCode::NotCoordinator,
+        _ => return error::code_or(problem, ErrorCode::NotCoordinator),
+    };
+    code.into()
+}
+
+fn fresh() -> ProducerEpoch {
+    ProducerEpoch::first(rand::random())
+}
+
+/// The producer ID and the epoch of a response.
+fn numbers(answer: Option<&TransactionAnswer>) -> (i64, i16) {
+    match answer {
+        Some(TransactionAnswer::Producer(producer)) => {
+            (producer.number.cast_signed(), producer.epoch.cast_signed())
+        }
+        _ => (-1, -1),
+    }
+}
+
+pub(super) async fn init(
+    broker: &BrokerClient,
+    id: &KafkaString,
+    request: &InitProducerIdRequestData,
+    version: i16,
+) -> InitProducerIdResponseData {
+    let result = async {
+        let timeout_ms =
+            u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| (1..=TIMEOUT_MS_MAX).contains(ms));
+        let timeout_ms = timeout_ms.ok_or(i16::from(ErrorCode::InvalidTransactionTimeout))?;
+        let refused = |problem| code(&problem, version >= INIT_FENCED_VERSION);
+        let TransactionRef { id, producer, .. } =
+            named(broker, id, request.producer_id, request.producer_epoch, false).map_err(refused)?;
+        let current = (request.producer_id >= 0).then_some(producer);
+        broker
+            .transact(&id, TransactionChange::Init { timeout_ms, current, fresh: fresh(), sequence: None })
+            .await
+            .map_err(refused)
+    };
+    let result = result.await;
+    let (number, epoch) = numbers(result.as_ref().ok());
+    InitProducerIdResponseData::default()
+        .with_error_code(result.err().unwrap_or(error::NONE))
+        .with_producer_id(number)
+        .with_producer_epoch(epoch)
+}
+
+/// Returns the error code.
+async fn join(
+    broker: &BrokerClient,
+    transaction: Result<TransactionRef, Problem>,
+    participants: Vec<Participant>,
+    version: i16,
+) -> i16 {
+    let joined = async {
+        let TransactionRef { id, producer, .. } = transaction?;
+        broker.transact(&id, TransactionChange::Join { producer, participants }).await
+    };
+    joined.await.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE)
+}
+
+/// Adds all partitions or none.
+pub(super) async fn add_partitions(
+    context: KafkaContext,
+    request: AddPartitionsToTxnRequestData,
+    version: i16,
+) -> AddPartitionsToTxnResponseData {
+    let broker = &context.broker;
+    let mut found: Vec<Result<Participant, i16>> = Vec::new();
+    for topic in &request.v3_and_below_topics {
+        let named = TopicKey::new(topic.name.clone(), KafkaUuid::ZERO).find(broker, PUBLISH).await;
+        found.extend(topic.partitions.iter().map(|index| {
+            let named = named.as_ref().map_err(|error| error.code(groups::offsets::topic_code))?;
+            Ok(broker.participant(
+                named,
+                existing_partition(named, *index).map_err(|problem| error::code(&problem))?,
+            ))
+        }));
+    }
+    let (number, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
+    let common = match found.iter().copied().collect() {
+        Ok(all) => {
+            join(
+                broker,
+                named(broker, &request.v3_and_below_transactional_id, number, epoch, false),
+                all,
+                version,
+            )
+            .await
+        }
+        Err(_) => ErrorCode::OperationNotAttempted.into(),
+    };
+    let mut codes = found.into_iter().map(|found| found.err().unwrap_or(common));
+    let topics = request.v3_and_below_topics.into_iter().map(|topic| {
+        let results = topic.partitions.iter().zip(&mut codes).map(|(index, code)| {
+            AddPartitionsToTxnPartitionResult::default()
+                .with_partition_index(*index)
+                .with_partition_error_code(code)
+        });
+        AddPartitionsToTxnTopicResult::default()
+            .with_results_by_partition(results.collect())
+            .with_name(topic.name)
+    });
+    AddPartitionsToTxnResponseData::default().with_results_by_topic_v3_and_below(topics.collect())
+}
+
+pub(super) async fn add_offsets(
+    context: KafkaContext,
+    request: AddOffsetsToTxnRequestData,
+    version: i16,
+) -> AddOffsetsToTxnResponseData {
+    let broker = &context.broker;
+    let participant =
+        async { broker.group_participant(&broker.kafka_group(request.group_id.as_str())?).await };
+    let code = match participant.await {
+        Ok(participant) => {
+            let transaction =
+                named(broker, &request.transactional_id, request.producer_id, request.producer_epoch, false);
+            join(broker, transaction, vec![participant], version).await
+        }
+        Err(problem) => groups::code(&problem.into()),
+    };
+    AddOffsetsToTxnResponseData::default().with_error_code(code)
+}
+
+pub(super) async fn end(
+    context: KafkaContext,
+    request: EndTxnRequestData,
+    version: i16,
+) -> EndTxnResponseData {
+    let broker = &context.broker;
+    let ended = async {
+        let TransactionRef { id, producer, .. } =
+            named(broker, &request.transactional_id, request.producer_id, request.producer_epoch, false)?;
+        let fresh = (version >= NEXT_EPOCH_VERSION).then(fresh);
+        broker.transact(&id, TransactionChange::Decide { producer, commits: request.committed, fresh }).await
+    };
+    let result = ended.await;
+    let (number, epoch) = numbers(result.as_ref().ok().filter(|_| version >= NEXT_EPOCH_VERSION));
+    EndTxnResponseData::default()
+        .with_error_code(
+            result.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE),
+        )
+        .with_producer_id(number)
+        .with_producer_epoch(epoch)
+}

@@ -1,0 +1,36 @@
+//! The metric of transactions that hold readers back.
+
+use hcube_broker::Status;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::{Registry, Unit};
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct TransactionLabels {
+    transactional_id: String,
+    topic: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TransactionMetrics(Family<TransactionLabels, Gauge>);
+
+impl TransactionMetrics {
+    pub fn register(&self, r: &mut Registry) {
+        let help = "Age of the oldest open transaction in the partitions that this peer leads, from 10 to 20 seconds on; readers of \
+                    committed messages wait for it";
+        r.register_with_unit("transaction_oldest_open", help, Unit::Seconds, self.0.clone());
+    }
+
+    pub fn update(&self, status: &Status) {
+        self.0.clear();
+        let Some(oldest) = &status.oldest_transaction else { return };
+        let topic = status
+            .meta
+            .topic_by_id(oldest.partition.0)
+            .map(|topic| topic.name.to_string())
+            .unwrap_or_default();
+        let labels = TransactionLabels { transactional_id: oldest.id.to_string(), topic };
+        self.0.get_or_create(&labels).set((oldest.age_ms / 1000).cast_signed());
+    }
+}

@@ -1,0 +1,167 @@
+//! Sends requests to the coordinators and participants of transactions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::{StreamExt as _, stream};
+use hcube_api::{Code, Problem};
+use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, TransactionalIdState};
+use hcube_broker::transaction::{
+    ID_BYTES_MAX, Participant, ProducerView, TransactionAnswer, TransactionChange, TransactionQuery,
+    TransactionalId,
+};
+use hcube_broker::{Answer, Request};
+use hcube_coordinator::id::GroupId;
+use hcube_core::feature;
+use hcube_core::ids::{Slot, Vertex};
+use hcube_core::meta::settings::TRANSACTIONAL;
+use hcube_core::meta::{StoredSettings, Topic};
+use hcube_core::topic::{Name, slot_of};
+
+use super::broker::{BrokerClient, BrokerReply, topic_ref};
+use super::caller::{Caller, TopicAccess};
+use super::error::{needs_level, unexpected_answer};
+
+/// Slots that are listed at the same time.
+const CONCURRENCY: usize = 64;
+
+impl BrokerClient {
+    /// Whether all peers know transactions.
+    pub fn has_transactions(&self) -> bool {
+        self.handle.meta().feature_level >= feature::TRANSACTIONS
+    }
+
+    /// The client's transactional ID with this name. Clients without a scope name those of others as `SCOPE..NAME`, like groups.
+    ///
+    /// # Errors
+    /// `invalid-name`, `forbidden`; `not-ready` during an upgrade.
+    pub fn transactional_id(&self, name: &str) -> Result<TransactionalId, Problem> {
+        if !self.has_transactions() {
+            return Err(super::error::not_ready(&needs_level("a transaction", feature::TRANSACTIONS).detail));
+        }
+        if name.is_empty() || name.len() > ID_BYTES_MAX {
+            return Err(Problem::new(
+                Code::InvalidName,
+                format!("a transactional ID has 1 to {ID_BYTES_MAX} bytes"),
+            ));
+        }
+        let GroupId { scope, name } = self.kafka_group(name)?;
+        Ok(TransactionalId { scope, name })
+    }
+
+    pub fn participant(&self, topic: &Topic, partition: u16) -> Participant {
+        Participant {
+            partition: (topic.id, partition),
+            slot: slot_of(&topic.name, partition, self.handle.meta().slots),
+        }
+    }
+
+    /// # Errors
+    /// Those of the coordinator, and of the way to it.
+    pub async fn transact(
+        &self,
+        id: &TransactionalId,
+        change: TransactionChange,
+    ) -> Result<TransactionAnswer, Problem> {
+        match self.request(Request::Transact { id: id.clone(), change }).await?.answer {
+            Answer::Transaction(answer) => Ok(answer),
+            other => Err(unexpected_answer(&other)),
+        }
+    }
+
+    /// The state of an ID, and the vertex of its coordinator.
+    ///
+    /// # Errors
+    /// Those of [`Self::transact`].
+    pub async fn describe_transactional_id(
+        &self,
+        id: TransactionalId,
+    ) -> Result<(Option<TransactionalIdState>, Option<Vertex>), Problem> {
+        let BrokerReply { answer, path } =
+            self.request(Request::QueryTransaction { id, query: TransactionQuery::Describe }).await?;
+        let Answer::TransactionalIds(mut ids) = answer else { return Err(unexpected_answer(&answer)) };
+        Ok((ids.pop().map(|(_, state)| state), path.last().copied()))
+    }
+
+    /// The IDs in these slots that the client may see, with its names for them. Also returns the slots that did not respond.
+    ///
+    /// # Errors
+    /// `forbidden`.
+    pub async fn list_transactional_ids(
+        &self,
+        mut slots: Vec<Slot>,
+        has_idle: bool,
+    ) -> Result<(Vec<(String, TransactionalIdState)>, Vec<Slot>), Problem> {
+        let scope = &self.caller.scope(&self.handle.meta().access)?;
+        slots.retain(|_| self.has_transactions());
+        let list = |slot| async move {
+            (slot, self.request(Request::ListTransactions { slot, scope: scope.clone(), has_idle }).await)
+        };
+        let mut lists = stream::iter(slots.into_iter().map(list).collect::<Vec<_>>()).buffered(CONCURRENCY);
+        let (mut all, mut silent) = (Vec::new(), Vec::new());
+        while let Some((slot, reply)) = lists.next().await {
+            let Ok(BrokerReply { answer: Answer::TransactionalIds(ids), .. }) = reply else {
+                silent.push(slot);
+                continue;
+            };
+            all.extend(
+                ids.into_iter()
+                    .map(|(id, state)| (if scope.is_some() { id.name } else { id.to_string() }, state)),
+            );
+        }
+        Ok((all, silent))
+    }
+
+    /// The partitions of a transaction in the topics that the client may see.
+    pub fn visible_participants(&self, transaction: &CoordinatedTransaction) -> BTreeMap<Name, Vec<u16>> {
+        let meta = self.handle.meta();
+        let mut topics: BTreeMap<Name, Vec<u16>> = BTreeMap::new();
+        for Participant { partition: (topic, partition), .. } in &transaction.participants {
+            let Some(topic) = meta.topic_by_id(*topic) else { continue };
+            if self.caller.check(&meta.access, TopicAccess::Describe, meta.target_topic(&topic.name)).is_ok()
+            {
+                topics.entry(topic.name.clone()).or_default().push(*partition);
+            }
+        }
+        topics
+    }
+
+    /// The open transactions of a partition, and its producers if they are wanted.
+    ///
+    /// # Errors
+    /// Those of the leader.
+    pub async fn open_transactions(
+        &self,
+        topic: &Topic,
+        partition: u16,
+        has_producers: bool,
+    ) -> Result<(Vec<OpenTransaction>, Vec<ProducerView>), Problem> {
+        if !self.has_transactions() {
+            return Ok(Default::default());
+        }
+        match self
+            .request(Request::OpenTransactions { topic: topic_ref(topic), partition, has_producers })
+            .await?
+            .answer
+        {
+            Answer::OpenTransactions { open, producers } => Ok((open, producers)),
+            other => Err(unexpected_answer(&other)),
+        }
+    }
+
+    /// Tells all peers that a topic will have holes, before its first transaction. The client must have the right to publish.
+    ///
+    /// # Errors
+    /// Those of [`Self::update_topic`].
+    pub async fn allow_transactions(&self, topic: &Topic) -> Result<(), Problem> {
+        if self.handle.meta().has_transactions(topic.id) {
+            return Ok(());
+        }
+        let administrator = Self { caller: Arc::new(Caller::administrator()), ..self.clone() };
+        let edit = |_: &Topic, mut settings: StoredSettings| {
+            settings.annotations.insert(TRANSACTIONAL.to_owned(), "true".to_owned());
+            Ok(settings)
+        };
+        Box::pin(administrator.update_topic(&topic.name, topic.partitions, edit)).await.map(drop)
+    }
+}
