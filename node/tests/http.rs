@@ -58,5 +58,7 @@ mod streams;
 mod tenants;
 #[path = "http/tokens.rs"]
 mod tokens;
+#[path = "http/transactions.rs"]
+mod transactions;
 #[path = "http/usage.rs"]
 mod usage;

@@ -17,7 +17,7 @@ use crate::unicode::without_mark;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct AtomicQuery {
-    /// The topic of the messages that do not name their own.
+    /// The topic of the messages that do not name their own, and of pulled ones, which have an `offset`.
     pub topic: Option<Name>,
     /// The name of the publisher, and a number that rises with each of its requests. With them, a request is safe to repeat.
     pub sequence: Option<(Name, u64)>,
@@ -67,13 +67,16 @@ impl AtomicQuery {
         #[derive(Deserialize)]
         struct WithTopic {
             topic: Option<String>,
+            offset: Option<serde::de::IgnoredAny>,
         }
         let mut lines = (1u64..).zip(body.split(|byte| *byte == b'\n'));
         let with_topic = |message: ParsedMessage| {
             let (_, text) = lines.find(|(line, _)| *line == message.line).unwrap_or_default();
             let topic = match serde_json::from_slice(without_mark(text)) {
-                Ok(WithTopic { topic: Some(name) }) => name.parse().map_err(Problem::from),
-                Ok(WithTopic { topic: None }) => self.topic.clone().ok_or_else(|| {
+                Ok(WithTopic { topic: Some(name), offset }) if offset.is_none() || self.topic.is_none() => {
+                    name.parse().map_err(Problem::from)
+                }
+                Ok(_) => self.topic.clone().ok_or_else(|| {
                     Problem::invalid(
                         "the message has no topic; add the field `topic`, or the parameter `topic` for all",
                     )
@@ -214,11 +217,11 @@ mod tests {
         let text = "topic=b&publisher=shop&sequence=7";
         let query = AtomicQuery::parse(text).unwrap();
         assert_eq!(query.to_query(), text);
-        let body = "\u{feff}{\"topic\":\"a\",\"value\":1}\r\n\n{\"value\":2}".as_bytes();
+        let body = "\u{feff}{\"topic\":\"a\",\"value\":1}\r\n\n{\"value\":2}\n{\"topic\":\"a\",\"offset\":0,\"value\":3}".as_bytes();
         let messages = query.messages(body, PublishLimits::default()).unwrap();
         assert_eq!(
             messages.iter().map(|(topic, one)| (topic.as_str(), one.line)).collect::<Vec<_>>(),
-            [("a", 1), ("b", 3)]
+            [("a", 1), ("b", 3), ("b", 4)]
         );
         let problem = AtomicQuery::default().messages(body, PublishLimits::default()).unwrap_err();
         assert_eq!(problem.extra["line"], 3);

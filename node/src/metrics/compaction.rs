@@ -17,30 +17,13 @@ pub(super) struct CompactionMetrics {
 }
 
 impl CompactionMetrics {
+    #[rustfmt::skip] // One metric a line.
     pub fn register(&self, r: &mut Registry) {
-        r.register(
-            "compaction_passes",
-            "Completed passes over a partition of a compacted topic",
-            self.passes.clone(),
-        );
-        r.register(
-            "compaction_failures",
-            "Passes that failed; the log of the peer has the cause",
-            self.failures.clone(),
-        );
-        r.register(
-            "compaction_removed_messages",
-            "Replaced messages and expired tombstones that were removed",
-            self.removed_messages.clone(),
-        );
-        r.register_with_unit(
-            "compaction_removed",
-            "Size of the removed messages",
-            Unit::Bytes,
-            self.removed_bytes.clone(),
-        );
-        let help = "How long a partition has been due for compaction on this peer; the longest of them";
-        r.register_with_unit("compaction_behind", help, Unit::Seconds, self.behind_seconds.clone());
+        r.register("compaction_passes", "Completed passes over a partition, to compact it or to clear aborted messages", self.passes.clone());
+        r.register("compaction_failures", "Passes that failed; the log of the peer has the cause", self.failures.clone());
+        r.register("compaction_removed_messages", "Replaced messages, expired tombstones and aborted messages that were removed", self.removed_messages.clone());
+        r.register_with_unit("compaction_removed", "Size of the removed messages", Unit::Bytes, self.removed_bytes.clone());
+        r.register_with_unit("compaction_behind", "How long a partition has been due for compaction on this peer; the longest of them", Unit::Seconds, self.behind_seconds.clone());
     }
 
     pub fn update(&self, Status { compactions, compaction_behind_ms, .. }: &Status) {

@@ -13,17 +13,18 @@ struct TransactionLabels {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct TransactionMetrics(Family<TransactionLabels, Gauge>);
+pub(super) struct TransactionMetrics {
+    oldest: Family<TransactionLabels, Gauge>,
+}
 
 impl TransactionMetrics {
+    #[rustfmt::skip] // One metric a line.
     pub fn register(&self, r: &mut Registry) {
-        let help = "Age of the oldest open transaction in the partitions that this peer leads, from 10 to 20 seconds on; readers of \
-                    committed messages wait for it";
-        r.register_with_unit("transaction_oldest_open", help, Unit::Seconds, self.0.clone());
+        r.register_with_unit("transaction_oldest_open", "Age of the oldest open transaction in the partitions that this peer leads, from 10 to 20 seconds on", Unit::Seconds, self.oldest.clone());
     }
 
     pub fn update(&self, status: &Status) {
-        self.0.clear();
+        self.oldest.clear();
         let Some(oldest) = &status.oldest_transaction else { return };
         let topic = status
             .meta
@@ -31,6 +32,6 @@ impl TransactionMetrics {
             .map(|topic| topic.name.to_string())
             .unwrap_or_default();
         let labels = TransactionLabels { transactional_id: oldest.id.to_string(), topic };
-        self.0.get_or_create(&labels).set((oldest.age_ms / 1000).cast_signed());
+        self.oldest.get_or_create(&labels).set((oldest.age_ms / 1000).cast_signed());
     }
 }

@@ -16,10 +16,10 @@ use hcube_core::feature;
 use hcube_core::ids::{Slot, Vertex};
 use hcube_core::meta::settings::TRANSACTIONAL;
 use hcube_core::meta::{StoredSettings, Topic};
-use hcube_core::topic::{Name, slot_of};
+use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
 
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
-use super::caller::{Caller, TopicAccess};
+use super::caller::{Caller, PUBLISH, TopicAccess};
 use super::error::{needs_level, unexpected_answer};
 
 /// Slots that are listed at the same time.
@@ -63,10 +63,27 @@ impl BrokerClient {
         id: &TransactionalId,
         change: TransactionChange,
     ) -> Result<TransactionAnswer, Problem> {
+        if self.caller.tenant().is_some() && !matches!(change, TransactionChange::Join { .. }) {
+            self.check_may_end(id).await?;
+        }
         match self.request(Request::Transact { id: id.clone(), change }).await?.answer {
             Answer::Transaction(answer) => Ok(answer),
             other => Err(unexpected_answer(&other)),
         }
+    }
+
+    /// The clients of a namespace share its IDs. To end an open transaction, one needs the right to publish to its topics.
+    async fn check_may_end(&self, id: &TransactionalId) -> Result<(), Problem> {
+        let (state, _) = self.describe_transactional_id(id.clone()).await?;
+        let open =
+            state.and_then(|state| state.transaction).filter(|transaction| transaction.commits.is_none());
+        let meta = self.handle.meta();
+        let topics = open
+            .iter()
+            .flat_map(|open| &open.participants)
+            .filter_map(|one| meta.topic_by_id(one.partition.0));
+        let mut topics = topics.filter(|topic| topic.name.as_str() != KAFKA_GROUPS);
+        topics.try_for_each(|topic| self.caller.check(&meta.access, PUBLISH, meta.target_topic(&topic.name)))
     }
 
     /// The state of an ID, and the vertex of its coordinator.

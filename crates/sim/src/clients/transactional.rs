@@ -83,6 +83,8 @@ pub(crate) struct SimTransactor {
     producer: Option<ProducerEpoch>,
     /// How many starts had been sent when its own was sent, and when that was acknowledged.
     start: (u64, u64),
+    /// Whether all earlier starts were acknowledged when its own was sent.
+    was_alone: bool,
     sequences: BTreeMap<u16, u64>,
     transaction: usize,
     steps: VecDeque<ProducerStep>,
@@ -97,6 +99,7 @@ impl SimTransactor {
             is_modern,
             producer: None,
             start: (0, 0),
+            was_alone: false,
             sequences: BTreeMap::new(),
             transaction: 0,
             steps: [ProducerStep::Init].into(),
@@ -137,6 +140,7 @@ impl SimTransactor {
         let change = match (step, self.producer) {
             (ProducerStep::Init, current) | (_, current @ None) => {
                 if current.is_none() {
+                    self.was_alone = context.starts.sent == context.starts.acknowledged;
                     context.starts.sent += 1;
                     self.start.0 = context.starts.sent;
                 }
@@ -286,8 +290,7 @@ impl SimTransactor {
                 | Error::Transaction(TransactionError::Fenced | TransactionError::InvalidState)
         );
         check!("responses are correct", is_expected, "{step:?} of {self:?} failed: {error}");
-        let is_alone =
-            context.starts.sent == context.starts.acknowledged && context.starts.sent == self.start.0;
+        let is_alone = self.was_alone && context.starts.sent == self.start.0;
         match step {
             ProducerStep::Init => {
                 check!("a producer continues after a timeout", !is_alone, "{self:?} is fenced");

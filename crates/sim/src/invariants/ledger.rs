@@ -146,7 +146,9 @@ impl Ledger {
                 check!(
                     "committed transactions are whole",
                     lost.is_none(),
-                    "{offsets:?} of partition {partition} lacks {lost:?}"
+                    "{offsets:?} of partition {partition} has {:?}, and lacks {:?}",
+                    records.iter().map(|(offset, _)| offset).collect::<Vec<_>>(),
+                    lost.map(|(offset, record)| (offset, &self.transactions[number_of(record)]))
                 );
             }
         }

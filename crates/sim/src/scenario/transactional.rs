@@ -328,9 +328,10 @@ impl TransactionalRun {
         let mut slots = peers.flat_map(|peer| (0..SLOTS).filter_map(|slot| peer.slot(Slot(slot).into())));
         slots.find_map(|slot| {
             let coordinated = slot.transactional_ids().iter().find(|(_, state)| state.transaction.is_some());
-            let open = slot
-                .partitions()
-                .find(|(_, state)| !state.open_transactions().is_empty() || state.has_compaction_work());
+            let open = slot.partitions().find(|((_, partition), state)| {
+                let is_behind = self.ledger.log(*partition).range(state.next_offset()..).next().is_some();
+                is_behind || !state.open_transactions().is_empty() || state.has_compaction_work()
+            });
             let aborted = slot.aborted_count();
             (coordinated.is_some() || open.is_some() || aborted > ABORTED_MAX)
                 .then(|| format!("{coordinated:?}, {open:?}, {aborted} aborted"))

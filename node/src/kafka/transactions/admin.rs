@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use hcube_broker::slot::TransactionalIdState;
 use hcube_broker::transaction::ProducerView;
+use hcube_coordinator::topics::compile;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
 use kacrab_protocol::KafkaUuid;
@@ -57,6 +58,10 @@ pub(in crate::kafka) async fn list(
     };
     let slots = (0..view.meta.slots).map(Slot).filter(is_listed).collect();
     let response = ListTransactionsResponseData::default();
+    let pattern = request.transactional_id_pattern.as_ref().filter(|pattern| !pattern.is_empty());
+    let Ok(pattern) = pattern.map(|pattern| compile(pattern.as_str())).transpose() else {
+        return response.with_error_code(ErrorCode::InvalidRegularExpression.into());
+    };
     let ids = match context.broker.list_transactional_ids(slots, true).await {
         Ok((ids, silent)) if silent.is_empty() => ids,
         Ok(_) => return response.with_error_code(ErrorCode::CoordinatorLoadInProgress.into()),
@@ -70,6 +75,7 @@ pub(in crate::kafka) async fn list(
         let is_wanted = (state_filters.is_empty()
             || state_filters.iter().any(|wanted| wanted.as_str() == name))
             && (producer_id_filters.is_empty() || producer_id_filters.contains(&number))
+            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&id))
             && age_ms.cast_signed() > duration_filter;
         let listed = ListedState::default().with_transactional_id(id.into()).with_producer_id(number);
         is_wanted.then(|| listed.with_transaction_state(name.to_owned().into()))

@@ -29,7 +29,11 @@ pub(super) fn rows() -> Vec<Endpoint> {
     vec![
         Endpoint {
             parameters: vec![
-                query("topic", of::<NameSchema>(), "The topic of the messages that do not name their own."),
+                query(
+                    "topic",
+                    of::<NameSchema>(),
+                    "The topic of the messages that do not name their own, and of pulled ones, which have an `offset`.",
+                ),
                 query(
                     "publisher",
                     of::<NameSchema>(),
