@@ -57,3 +57,17 @@ tests:
         eval_time: 80m
         exp_samples: [{labels: '{alertname="HypercubeCompactionBehind", pod="demo-0"}', value: 1}]
       - {expr: ALERTS, eval_time: 100m}
+
+  - name: a transaction that is open for more than five minutes is reported until it ends, also across a change of leader
+    interval: 1m
+    input_series:
+      - {series: 'hcube_transaction_oldest_open_seconds{namespace="shop", hypercube="demo", pod="demo-0", topic="orders", transactional_id="stuck"}', values: 30+60x5 stale}
+      - {series: 'hcube_transaction_oldest_open_seconds{namespace="shop", hypercube="demo", pod="demo-1", topic="orders", transactional_id="stuck"}', values: _x6 390+60x8 stale}
+      - {series: 'hcube_transaction_oldest_open_seconds{namespace="shop", hypercube="demo", pod="demo-1", topic="stock", transactional_id="slow"}', values: 30+60x4 30+60x4 30+60x4 stale}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m}
+      - expr: count by (alertname, topic, transactional_id) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="HypercubeTransactionOpen", topic="orders", transactional_id="stuck"}', value: 1}]
+      - {expr: 'ALERTS{transactional_id="slow"}', eval_time: 14m}
+      - {expr: ALERTS, eval_time: 16m}

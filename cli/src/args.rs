@@ -152,6 +152,9 @@ pub enum Command {
     /// Manage consumer groups, which share the messages of a topic
     #[command(subcommand, aliases = ["consumer", "consumers"])]
     Group(GroupCommand),
+    /// List the open transactions, which hold readers back
+    #[command(subcommand, alias = "transactions")]
+    Transaction(TransactionSubcommand),
     /// Save topics with their messages and consumer groups in a directory
     Backup(BackupArgs),
     /// Restore topics with their messages and consumer groups from a backup
@@ -185,7 +188,7 @@ pub enum Command {
     /// Save the endpoint that commands use by default, with its certificate authority and token
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Find common problems: peers, versions, clocks, disks, leaders and consumer groups; fails if there are any
+    /// Find common problems: peers, versions, clocks, disks, leaders, consumer groups and transactions; fails if there are any
     Doctor,
     /// Explain an error code or an exit code, with its cause and the next step
     Explain {
@@ -258,6 +261,14 @@ pub enum PublisherCommand {
         /// Name of the publisher
         name: Name,
     },
+}
+
+/// Arguments of `hcube transaction`.
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub enum TransactionSubcommand {
+    /// List the transactions that have not ended, oldest first
+    #[command(visible_alias = "ls")]
+    List,
 }
 
 /// Arguments of `hcube replica`.

@@ -119,7 +119,7 @@ fn report_losses(Manifest { topics, messages, .. }: &Manifest, output: &Output) 
         (!touched.is_empty()).then(|| some_names(&touched))
     };
     if let Some(names) =
-        names(|topic| topic.may_have_holes || topic.partitions.iter().any(|read| read.first_offset > 0))
+        names(|topic| topic.may_have_holes() || topic.partitions.iter().any(|read| read.first_offset > 0))
     {
         output.info(format_args!(
             "not kept: the offsets of {names}, which begin at 0 after a restore; consumer groups follow"
@@ -192,7 +192,8 @@ impl Backup<'_> {
                 snapshot = take_snapshot(&self.client, &name).await?;
             };
             let Some(partitions) = partitions else { continue };
-            let may_have_holes = compaction::may_have_holes(&snapshot.details);
+            let was_compacted = compaction::was_compacted(&snapshot.details);
+            let had_transactions = compaction::had_transactions(&snapshot.details);
             let Snapshot {
                 details: TopicDetails { topic, max_message_bytes, settings, partitioner, .. },
                 groups,
@@ -207,7 +208,8 @@ impl Backup<'_> {
                 max_message_bytes,
                 settings,
                 partitioner,
-                may_have_holes,
+                was_compacted,
+                had_transactions,
                 read_replicas,
                 partitions,
                 groups,

@@ -15,6 +15,7 @@ mod groups;
 mod machine;
 mod peers;
 mod topics;
+mod transactions;
 
 /// Result of a check.
 #[derive(Debug, Serialize)]
@@ -98,6 +99,7 @@ async fn check(connection: &Connection, findings: &mut Vec<Finding>) -> anyhow::
     if findings.iter().all(|finding| finding.ok || finding.check != "slots") {
         findings.extend(groups::check(&client).await);
         findings.extend(topics::check(&client).await);
+        findings.extend(transactions::check(&client).await);
     }
     Ok(())
 }

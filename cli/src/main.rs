@@ -49,6 +49,7 @@ mod top;
 #[path = "top_absent.rs"]
 mod top;
 mod topic;
+mod transaction;
 mod transfer;
 mod work;
 
@@ -224,6 +225,7 @@ async fn run_command(
         Command::Ack(args) => ack::run(args, &client()?, output).await,
         Command::Publisher(command) => publisher::run(command, &client()?, output).await,
         Command::Group(command) => group::run(command, &client()?, output).await,
+        Command::Transaction(command) => transaction::run(command, &client()?, output).await,
         Command::Get(args) => keys::get(args, connection, output).await,
         Command::Unset(args) => keys::unset(args, &client()?, output).await,
         Command::Backup(args) => backup::run(args, connection, output).await,

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::args::PublishArgs;
 use crate::leaderless::{self, STALL};
 
+mod atomic;
 mod encoding;
 mod guess;
 mod input;
@@ -51,26 +52,17 @@ struct Acknowledged {
 
 /// Runs the command.
 pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    if args.atomic {
+        return atomic::run(&args, connection, output).await;
+    }
     let client = connection.builder()?.retry_timeout(args.timeout.min(RETRY_TIMEOUT)).build()?;
     let mut input = Input::open(&args, Box::new(|notice: &str| print_info(notice)))?;
     let mut builder = client.producer(&args.topic).delivery_timeout(args.timeout);
     if let Some(name) = &args.producer {
         builder = builder.name(name);
     }
-    if let Some((value, file)) =
-        args.values.iter().filter(|_| !args.whole).find_map(|value| named_file(value))
-    {
-        output.info(format_args!(
-            "published as text: {value:?}; to publish the content of this file, use --whole {file}"
-        ));
-    }
-    if args.key.as_deref() == Some("") {
-        output.info("the key is empty, so all messages without another key go to the same partition");
-    }
+    report_input(&args, &input, output);
     let count = input.count;
-    if input.is_terminal {
-        output.info("enter one message per line; Ctrl-D ends the input");
-    }
     let producer = builder.build().await?;
     input.set_bytes_max(producer.message_bytes_max())?;
     let bar = output.progress_bar(count, "messages");
@@ -93,6 +85,23 @@ pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) ->
     bar.finish_and_clear();
     output.flush()?;
     publisher.finish(stopped)
+}
+
+/// Prints notices about arguments that may be mistakes, and a prompt at a terminal.
+fn report_input(args: &PublishArgs, input: &Input, output: &Output) {
+    if let Some((value, file)) =
+        args.values.iter().filter(|_| !args.whole).find_map(|value| named_file(value))
+    {
+        output.info(format_args!(
+            "published as text: {value:?}; to publish the content of this file, use --whole {file}"
+        ));
+    }
+    if args.key.as_deref() == Some("") {
+        output.info("the key is empty, so all messages without another key go to the same partition");
+    }
+    if input.is_terminal {
+        output.info("enter one message per line; Ctrl-D ends the input");
+    }
 }
 
 /// Returns a value that is the name of a file, and the file. curl writes `@FILE`.

@@ -24,6 +24,7 @@ use crate::args::position::Position;
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 use crate::pull;
+use crate::transfer::compaction::{had_transactions, has_policy};
 
 pub mod copy;
 
@@ -153,7 +154,7 @@ pub async fn run(
                     cleanup_text(altered.topic.retention, is_compacted(altered.compaction.as_ref()));
                 output.info(format_args!("{topic}: {count}, {cleanup}{}", others_text(&altered)));
                 if (partitions.is_some() || partitioner.is_some())
-                    && altered.compaction.is_some()
+                    && has_policy(&altered)
                     && altered.messages() != Some(0)
                 {
                     output.info("keys that move to another partition keep their old value in the former one, where no compaction removes it");
@@ -186,9 +187,9 @@ pub async fn run(
             let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
             let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
             let mut about = "";
-            if let Some(before) = stored.messages().filter(|before| Some(*before) != stored.topic.messages())
-            {
-                // Peers estimate the messages in a part of a compacted partition.
+            let has_holes = stored.messages() != stored.topic.messages() || had_transactions(&stored);
+            if let Some(before) = stored.messages().filter(|_| has_holes) {
+                // Peers estimate the messages in a part of a partition with holes.
                 let left = client.topic_details(&topic).await?.messages().unwrap_or(0);
                 deleted = before.saturating_sub(left).min(deleted);
                 about = if left > 0 && deleted > 0 { "about " } else { "" };
@@ -302,7 +303,7 @@ fn describe(topic: &TopicDescription) -> Table {
     table
 }
 
-/// The offsets of a compacted topic do not show its number of messages, so it gets another column.
+/// The offsets of a topic with holes do not show its number of messages, so it gets another column.
 fn describe_details(details: &TopicDetails) -> Table {
     let Some(compaction) = details.compaction.as_ref().filter(|it| !it.partitions.is_empty()) else {
         return describe(&details.topic);

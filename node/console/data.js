@@ -46,7 +46,7 @@ export function userTopics() {
   return [...(topics.value?.values() ?? [])].filter(({ name }) => name !== INTERNAL_TOPIC);
 }
 
-/** Whether a topic is compacted, or was. @param {string} topic */
+/** Whether some offsets of a topic may have no message. @param {string} topic */
 export function hasHoles(topic) {
   return mayHaveHoles(topics.value?.get(topic));
 }

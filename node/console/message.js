@@ -1,11 +1,12 @@
 // One message: its key, headers and value, and what can be done with it.
 
-import { get, messagesPath } from "./api.js";
+import { get, messagesPath, topicPath } from "./api.js";
 import { bytesText, decodeBase64, hexDump, keyText, layoutJson, visible } from "./content.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, duration, fullTime, shellWord } from "./format.js";
 import { hasNullValue, isTombstone, ownHeaders, producerTime } from "./headers.js";
 import { History } from "./history.js";
+import { wasCompacted } from "./holes.js";
 import { command, copyButton } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { may } from "./rights.js";
@@ -27,7 +28,7 @@ let position = null;
 /** @type {Message | null} */
 let message = null;
 let failure = "";
-/** The offsets of the messages before and after it in a compacted topic, once they were requested. @type {{ before: number, after: number } | null} */
+/** The offsets of the messages before and after it in a topic with holes, once they were requested. @type {{ before: number, after: number } | null} */
 let neighbours = null;
 
 /**
@@ -58,7 +59,11 @@ export async function readMessage(name, { partition, offset }) {
       return { messages: [], high_watermarks: [{ high_watermark: error.problem.high_watermark }] };
     });
   if (messages[0]?.offset === offset) return messages[0];
-  if (messages.length > 0) throw new Error("Compaction has removed this message: its key has a newer value, or was deleted.");
+  if (messages.length > 0) {
+    throw new Error(wasCompacted(await get(topicPath(name)))
+      ? "Compaction has removed this message: its key has a newer value, or was deleted. Transactions also leave offsets without a message."
+      : "This offset has no message: it ends a transaction, or belongs to one that was aborted.");
+  }
   throw new Error(offset >= (end?.high_watermark ?? 0) ? "There is no message at this position yet." : "This message is no longer stored: it was deleted, or retention has removed it.");
 }
 

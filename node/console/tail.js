@@ -123,7 +123,7 @@ export class Tail {
     const messages = this.#waiting.slice(0, BATCH_MAX).map((data) => JSON.parse(data));
     this.#waiting = [];
     for (const { partition, offset } of messages) this.next.set(partition, offset + 1);
-    // Offsets that jump are no loss: a compaction has removed their messages.
+    // Offsets that jump are no loss: compaction and transactions leave holes.
     this.receive(messages, 0);
   }
 }

@@ -2,10 +2,10 @@
 
 import { get, topicPath } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, keptText, rate } from "./format.js";
+import { bytes, count, duration, keptText, listed, rate } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { groupTable } from "./groups-view.js";
-import { mayHaveHoles } from "./holes.js";
+import { wasCompacted } from "./holes.js";
 import { empty, figures, loading, notices, rateCell, sparkline, staleNotice, unknown } from "./parts.js";
 import { Poll } from "./poll.js";
 import { may } from "./rights.js";
@@ -39,6 +39,13 @@ const details = new Poll(async (signal, last) => {
 
 /** The bytes of each partition. @type {Poll<(number | null)[]>} */
 const sizes = new Poll(async (signal) => (await get(topicPath(name, "/size"), signal)).partition_bytes, 4);
+
+/** Younger transactions are normal, and would make the page flicker. */
+const TRANSACTION_AGE_MS = 5000;
+const TRANSACTIONS_MAX = 10;
+
+/** Those of all topics, oldest first. @type {Poll<import("./types.d.ts").Transaction[]>} */
+const transactions = new Poll(async (signal) => (await get("/v1/transactions", signal)).transactions, 4);
 
 function refresh() {
   details.refresh();
@@ -88,7 +95,7 @@ const TOMBSTONE_MS = 86_400_000;
 
 /** @param {Topic} topic */
 function compactionText({ compaction, settings: given }) {
-  if (!compaction) return "off";
+  if (!compaction || compaction.mode === "never") return "off";
   if (compaction.mode === "off") return "off. It was on, so some offsets may have no message";
   if (compaction.mode === "requested") return h("span", { class: "warning" }, "not started: an earlier version accepted the setting. Turn it on with Change");
   return `on: the latest message of each key stays, and a tombstone for at least ${duration(Number(given?.["delete.retention.ms"] ?? TOMBSTONE_MS) / 1000)}`;
@@ -119,6 +126,22 @@ function buttons(topic) {
   ];
 }
 
+/** The transactions that hold the readers of the topic back. */
+function openTransactions() {
+  const rows = (transactions.current ?? []).flatMap(({ id, phase, age_ms: age, timeout_ms: timeout, topics }) => {
+    const partitions = topics.find(({ topic }) => topic === name)?.partitions;
+    if (!partitions || age < TRANSACTION_AGE_MS) return [];
+    const end = phase !== "open" ? `It is ${phase}.` : age < timeout ? `It times out in ${duration((timeout - age) / 1000)}.` : "It has timed out.";
+    const where = `${partitions.length === 1 ? "partition" : "partitions"} ${listed(partitions.map(String))}`;
+    return [h("p", { class: "notice" }, h("bdi", { class: "mono" }, id), ` began ${duration(age / 1000)} ago, and writes to ${where}. ${end}`)];
+  });
+  return rows.length > 0 && h("section", { key: "transactions", "aria-label": "Open transactions" },
+    h("h2", {}, "Open transactions"),
+    h("p", { class: "hint" }, "Readers of committed messages wait at the first message of an open transaction. Later messages appear when it ends."),
+    rows.slice(0, TRANSACTIONS_MAX),
+    rows.length > TRANSACTIONS_MAX && h("p", { class: "hint" }, `And ${count(rows.length - TRANSACTIONS_MAX)} more, which `, h("code", {}, "hcube transaction list"), " shows."));
+}
+
 function groups() {
   if (name === INTERNAL_TOPIC) return null;
   const rows = allGroups().filter(({ topic }) => topic === name);
@@ -131,12 +154,13 @@ function groups() {
 
 export default {
   title: () => name,
-  polls: [details, sizes],
+  polls: [details, sizes, transactions],
   /** @param {import("./router.js").Route} route */
   open({ parts }) {
     name = parts[1];
     details.reset();
     sizes.reset();
+    transactions.reset();
   },
   draw() {
     if (/** @type {any} */ (details.error)?.code === "unknown-topic") return empty(`There is no topic ${name}`, h("a", { href: "#/topics" }, "Show all topics"));
@@ -153,8 +177,9 @@ export default {
         ["Published", stored === null ? unknown() : rates.length > 0 ? [rate(rates[rates.length - 1]), sparkline(rates)] : "..."],
         ["Partitions", count(partitions.length)],
       ]),
+      openTransactions(),
       settings(topic),
       groups(),
-      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: mayHaveHoles(topic) ? COLUMNS.toSpliced(4, 0, COMPACTED) : COLUMNS, rows: partitions, key: ({ partition }) => partition })));
+      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: wasCompacted(topic) ? COLUMNS.toSpliced(4, 0, COMPACTED) : COLUMNS, rows: partitions, key: ({ partition }) => partition })));
   },
 };

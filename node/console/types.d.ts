@@ -83,9 +83,19 @@ export interface Retention {
 }
 
 export interface Compaction {
-  mode: "on" | "off" | "requested";
+  /** `never` is for a topic whose holes come from transactions. */
+  mode: "on" | "off" | "requested" | "never";
   /** `null` for a partition whose leader did not respond. */
   partitions?: ({ messages: number; compacted: number; horizon: number } | null)[];
+}
+
+export interface Transaction {
+  /** Any text. */
+  id: string;
+  phase: "open" | "committing" | "aborting";
+  age_ms: number;
+  timeout_ms: number;
+  topics: { topic: string; partitions: number[] }[];
 }
 
 export interface TopicSummary {

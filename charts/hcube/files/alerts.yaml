@@ -70,6 +70,15 @@ groups:
         summary: 'No Kafka client of group {{ $labels.group }} processes topic {{ $labels.topic }} of {{ $labels.namespace }}/{{ $labels.hypercube }}'
         description: 'The oldest message has waited for {{ $value | humanizeDuration }}, and the group has committed no offset for ten minutes. Check the pods of the consumers, and `hcube group show {{ $labels.topic }} {{ $labels.group }}`. Delete the group if it is no longer needed.'
         runbook_url: docs/runbooks.md#hypercubekafkagroupstandsstill
+    - alert: HypercubeTransactionOpen
+      expr: max by (namespace, hypercube, topic, transactional_id) (hcube_transaction_oldest_open_seconds) > 300
+      for: 1m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Transaction {{ $labels.transactional_id }} holds back the readers of topic {{ $labels.topic }} of {{ $labels.namespace }}/{{ $labels.hypercube }}'
+        description: 'It has been open for {{ $value | humanizeDuration }}. Readers of committed messages wait until it ends. Check the producer with this transactional.id. `hcube doctor` shows when the transaction times out.'
+        runbook_url: docs/runbooks.md#hypercubetransactionopen
     - alert: HypercubeGroupDeadMessages
       expr: sum by (namespace, hypercube, topic, group) (hcube_group_dead_messages) > 0
       for: 5m

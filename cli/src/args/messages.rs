@@ -74,6 +74,15 @@ pub struct PublishArgs {
     /// Register and publish as this publisher, which fences the previous publisher of that name
     #[arg(long, value_name = "NAME")]
     pub producer: Option<Name>,
+    /// Commit all messages together or none, up to 8 MiB; a line of NDJSON may name another topic in its field `topic`
+    #[arg(long, conflicts_with = "producer")]
+    pub atomic: bool,
+    /// With --atomic and --sequence: a name under which the command is safe to repeat [default: a random one]
+    #[arg(long, value_name = "NAME", requires_all = ["atomic", "sequence"], conflicts_with = "producer")]
+    pub publisher: Option<Name>,
+    /// A number that rises with each atomic publish of the publisher; with the same or a lower one, nothing is stored
+    #[arg(long, value_name = "N", requires = "publisher", conflicts_with = "producer")]
+    pub sequence: Option<u64>,
     /// Maximum time to retry a message until it is acknowledged, such as 30s or 2m
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub timeout: std::time::Duration,
@@ -107,6 +116,7 @@ Examples:
   hcube publish orders --file orders.csv --key-field customer
   hcube publish orders -K: alice:hello           the key \"alice\"
   hcube publish photos --whole *.png             each file is a message
+  hcube publish orders --atomic -f sale.ndjson   all messages, or none
   hcube pull orders -o json | hcube publish copy";
 
 /// Format of the input.

@@ -29,7 +29,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 const TOPICS: &str = "topics";
 /// Version of the format. Newer fields are optional, so it only changes if older commands would restore wrong data.
 const FORMAT: u32 = 1;
-/// With compacted topics, whose groups older commands would move to the wrong message.
+/// With topics that have holes, whose groups older commands would move to the wrong message.
 const FORMAT_WITH_HOLES: u32 = 2;
 
 /// Content of `manifest.json`.
@@ -46,7 +46,7 @@ pub struct Manifest {
 impl Manifest {
     pub fn new(time: String, topics: Vec<TopicBackup>) -> Self {
         let messages = topics.iter().map(TopicBackup::messages).sum();
-        let format = if topics.iter().any(|topic| topic.may_have_holes) { FORMAT_WITH_HOLES } else { FORMAT };
+        let format = if topics.iter().any(TopicBackup::may_have_holes) { FORMAT_WITH_HOLES } else { FORMAT };
         Self { format, hcube_version: env!("CARGO_PKG_VERSION").to_owned(), time, messages, topics }
     }
 }
@@ -67,8 +67,11 @@ pub struct TopicBackup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioner: Option<Partitioner>,
     /// Whether the topic is compacted, or was.
+    #[serde(rename = "may_have_holes", default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_compacted: bool,
+    /// Whether it was never compacted, but has the holes of transactions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_have_holes: bool,
+    pub had_transactions: bool,
     pub read_replicas: u8,
     pub partitions: Vec<ReadPartition>,
     pub groups: Vec<GroupDescription>,
@@ -77,6 +80,10 @@ pub struct TopicBackup {
 }
 
 impl TopicBackup {
+    pub fn may_have_holes(&self) -> bool {
+        self.was_compacted || self.had_transactions
+    }
+
     /// Returns the number of messages.
     pub fn messages(&self) -> u64 {
         self.partitions.iter().map(|partition| partition.messages).sum()
@@ -328,7 +335,8 @@ mod tests {
             settings: BTreeMap::new(),
             kafka_groups: Vec::new(),
             partitioner: None,
-            may_have_holes: false,
+            was_compacted: false,
+            had_transactions: false,
             read_replicas: 0,
             partitions,
             groups: Vec::new(),

@@ -171,6 +171,10 @@ impl Restore<'_> {
         if !is_beginning {
             return other();
         }
+        // Open and aborted transactions use offsets beyond the high watermark.
+        if compaction::had_transactions(details) {
+            return Ok(Err("has had transactions of its own".to_owned()));
+        }
         let is_complete = stored.values().sum::<u64>() == topic.messages();
         if is_complete && details.compaction.as_ref().is_some_and(|it| it.mode == CompactionMode::On) {
             // The last step of a restore has started the compaction, so the messages cannot be compared.
@@ -268,9 +272,9 @@ impl Restore<'_> {
         let running = target.store_kafka(&topic.kafka_groups, &existing.take(&topic.name)).await?;
         compaction::report_partitioner(topic.partitioner, &details, self.output);
         if is_ours {
-            compaction::start(&self.client, &topic.name, &topic.settings, topic.may_have_holes, self.output)
+            compaction::start(&self.client, &topic.name, &topic.settings, topic.was_compacted, self.output)
                 .await?;
-        } else if TypedSettings::of(&topic.settings).compacts && details.compaction.is_none() {
+        } else if TypedSettings::of(&topic.settings).compacts && !compaction::has_policy(&details) {
             self.output
                 .info(format_args!("to compact {0}, use `hcube topic alter {0} --compact`", topic.name));
         }

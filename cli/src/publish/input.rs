@@ -11,6 +11,7 @@ use encoding_rs::Encoding;
 use hcube_api::messages::ParsedMessage;
 use hcube_api::syntax::compression;
 use hcube_core::limits;
+use hcube_core::topic::Name;
 
 use super::encoding::decoded;
 use super::guess::{FileKind, Guess, guess, with_fields};
@@ -185,6 +186,12 @@ impl Input {
     pub fn next(&mut self) -> anyhow::Result<Option<ParsedMessage>> {
         let next = self.read().and_then(|message| message.map(|message| self.complete(message)).transpose());
         next.map_err(|error| anyhow!("{}: {error:#}", self.name))
+    }
+
+    /// The topic that the last message names. `line` is that of the message.
+    pub fn topic(&self, line: u64) -> anyhow::Result<Option<Name>> {
+        let Origin::Text(reader) = &self.origin else { return Ok(None) };
+        reader.topic().map_err(|error| anyhow!("{}: line {line}: {error:#}", self.name))
     }
 
     fn read(&mut self) -> anyhow::Result<Option<ParsedMessage>> {

@@ -9,6 +9,8 @@ use hcube_api::syntax::json_fault;
 use hcube_cli_common::output::grouped;
 use hcube_core::limits;
 use hcube_core::record::Record;
+use hcube_core::topic::Name;
+use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::guess::is_pulled_message;
@@ -29,6 +31,8 @@ pub struct MessageReader {
     is_utf8: bool,
     /// Whether the name of the file promises JSON, and all lines so far were JSON.
     pub expects_json: bool,
+    /// The last message, if it was JSON with key, headers and value.
+    message_json: Option<Vec<u8>>,
 }
 
 enum Records {
@@ -68,7 +72,7 @@ impl MessageReader {
         };
         let notices =
             if let Records::Table(table) = &records { Vec::from_iter(table.notice()) } else { Vec::new() };
-        Ok(Self { layout, records, line: 0, notices, is_utf8: true, expects_json: false })
+        Ok(Self { layout, records, line: 0, notices, is_utf8: true, expects_json: false, message_json: None })
     }
 
     /// Returns the next message, or `None` at the end. Errors begin with the line.
@@ -90,7 +94,7 @@ impl MessageReader {
                     found
                 });
                 if are_messages {
-                    parse_message(line, &one_line(&text)).map(Some)
+                    parse_message(line, self.message_json.insert(one_line(&text))).map(Some)
                 } else if *splits_arrays {
                     // The value of a message in NDJSON has the same rules.
                     let message = [&b"{\"value\":"[..], &one_line(&text), b"}"].concat();
@@ -100,6 +104,20 @@ impl MessageReader {
                 }
             }
         }
+    }
+
+    /// The topic that the last message names. That of a pulled message is its origin, like its partition, and is ignored.
+    pub fn topic(&self) -> anyhow::Result<Option<Name>> {
+        #[derive(Deserialize)]
+        struct Fields {
+            topic: Option<String>,
+            offset: Option<IgnoredAny>,
+        }
+        let Some(json) = &self.message_json else { return Ok(None) };
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let Fields { topic, offset } =
+            serde_json::from_slice(json).ok().context("`topic` must be a string")?;
+        Ok(topic.filter(|_| offset.is_none()).map(|topic| topic.parse()).transpose()?)
     }
 
     fn next_line(&mut self) -> anyhow::Result<Option<ParsedMessage>> {
@@ -112,8 +130,9 @@ impl MessageReader {
                 continue;
             }
             if self.layout == Layout::Messages {
-                return match parse_message(line, &bytes) {
-                    Err(_) if std::str::from_utf8(&bytes).is_err() => {
+                let bytes = self.message_json.insert(bytes);
+                return match parse_message(line, bytes) {
+                    Err(_) if std::str::from_utf8(bytes).is_err() => {
                         bail!("line {line} is not UTF-8; use --encoding, such as --encoding windows-1252")
                     }
                     parsed => parsed.map(Some),

@@ -60,14 +60,17 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         format!("the copy in {to} is incomplete, with about {begun}; delete the topic before you copy again")
     })?;
     if is_new {
-        compaction::start(&client, to, &source.settings, compaction::may_have_holes(&source), output).await?;
+        compaction::start(&client, to, &source.settings, compaction::was_compacted(&source), output).await?;
     } else if is_aligned {
         compaction::report_partitioner(source.partitioner, &details, output);
     }
     if !reader.has_times {
         output.info("not kept, because the peers have an earlier version: the times and the settings of Kafka clients");
     }
-    if is_aligned && target.partitions.iter().all(|partition| partition.high_watermark == Some(0)) {
+    // Open and aborted transactions use offsets beyond the high watermark.
+    let was_unused = !compaction::had_transactions(&details)
+        && target.partitions.iter().all(|partition| partition.high_watermark == Some(0));
+    if is_aligned && was_unused {
         let target = GroupTarget { client: &client, topic: target, source: &positions, output };
         for group in &groups {
             target.store(group).await?;

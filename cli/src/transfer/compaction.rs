@@ -12,8 +12,27 @@ use hcube_core::meta::TypedSettings;
 use hcube_core::meta::settings::CLEANUP_POLICY;
 
 /// Whether a topic is compacted, or was.
+pub fn was_compacted(details: &TopicDetails) -> bool {
+    details.compaction.as_ref().is_some_and(|it| matches!(it.mode, CompactionMode::On | CompactionMode::Off))
+}
+
+/// Whether a topic that was never compacted has had transactions. Their markers and aborted messages use offsets.
+pub fn had_transactions(details: &TopicDetails) -> bool {
+    !was_compacted(details)
+        && details
+            .compaction
+            .as_ref()
+            .is_some_and(|it| it.mode == CompactionMode::Never || !it.partitions.is_empty())
+}
+
+/// Whether some offsets may have no message.
 pub fn may_have_holes(details: &TopicDetails) -> bool {
-    details.compaction.as_ref().is_some_and(|compaction| compaction.mode != CompactionMode::Requested)
+    was_compacted(details) || had_transactions(details)
+}
+
+/// Whether a topic is compacted, was, or has asked for it.
+pub fn has_policy(details: &TopicDetails) -> bool {
+    details.compaction.as_ref().is_some_and(|it| it.mode != CompactionMode::Never)
 }
 
 /// Whether one of these settings waits for the last message. Without `compact`, a retention that had no effect would have one.

@@ -73,7 +73,7 @@ pub fn some_names(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-/// Finds the positions of groups in a topic that receives the messages of theirs, from offset 0 on. Compacted topics have holes, so the
+/// Finds the positions of groups in a topic that receives the messages of theirs, from offset 0 on. Compaction and transactions leave holes, so the
 /// messages are counted.
 #[derive(Debug, Default)]
 pub struct Positions {

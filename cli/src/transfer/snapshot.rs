@@ -14,6 +14,7 @@ use hcube_core::meta::TypedSettings;
 use tokio::time::{Instant, sleep};
 
 use super::ReadPartition;
+use super::compaction::{had_transactions, was_compacted};
 use super::message::ExactMessage;
 
 /// How long to wait until all partitions have a leader. An election takes about three seconds.
@@ -59,6 +60,8 @@ pub struct SnapshotReader {
     client: Client,
     topic: Name,
     has_append_times: bool,
+    /// Whether the topic has holes without a compaction. No later message replaces those.
+    had_transactions: bool,
     from: Start,
     partitions: Vec<PartitionReader>,
     /// False if a peer is too old to send the times of Kafka producers.
@@ -97,6 +100,7 @@ impl SnapshotReader {
             client: client.clone(),
             topic: details.topic.name.clone(),
             has_append_times: TypedSettings::of(&details.settings).has_append_times,
+            had_transactions: had_transactions(details),
             from: Start::Earliest,
             partitions: partitions.collect(),
             has_times: true,
@@ -112,7 +116,7 @@ impl SnapshotReader {
         let mut messages = Vec::new();
         while messages.is_empty() {
             if self.partitions.iter().all(PartitionReader::is_finished) {
-                self.check_tombstones().await?;
+                self.check_compaction().await?;
                 break;
             }
             let (frames, next, marks) = self.pull().await?;
@@ -146,8 +150,12 @@ impl SnapshotReader {
         self.partitions.iter().map(|partition| partition.read).collect()
     }
 
-    /// A tombstone that was removed meanwhile may belong to a value that was read before.
-    async fn check_tombstones(&self) -> anyhow::Result<()> {
+    /// The holes of transactions may hide a compaction that began meanwhile. A tombstone that was removed meanwhile may belong to a value
+    /// that was read before.
+    async fn check_compaction(&self) -> anyhow::Result<()> {
+        if self.had_transactions && was_compacted(&self.client.topic_details(&self.topic).await?) {
+            return Err(Overtaken::Compaction.into());
+        }
         if self.partitions.iter().all(|at| at.first_hole.is_none()) {
             return Ok(());
         }
@@ -192,7 +200,7 @@ impl SnapshotReader {
             return Ok(());
         };
         let follows_hole = base_offset > at.next && (at.read.messages > 0 || at.horizon.is_some());
-        if follows_hole || frame.batch.is_sparse() {
+        if (follows_hole || frame.batch.is_sparse()) && !self.had_transactions {
             if at.horizon.is_none() {
                 return Err(Overtaken::Compaction.into());
             }
@@ -234,7 +242,8 @@ impl PartitionReader {
 }
 
 fn horizon(details: &TopicDetails, partition: u16) -> Option<u64> {
-    Some((*details.compaction.as_ref()?.partitions.get(usize::from(partition))?)?.horizon)
+    let compaction = details.compaction.as_ref().filter(|_| was_compacted(details))?;
+    Some((*compaction.partitions.get(usize::from(partition))?)?.horizon)
 }
 
 #[cfg(test)]

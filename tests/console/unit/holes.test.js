@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { History } from "../../../node/console/history.js";
-import { messagesIn, storedRange } from "../../../node/console/holes.js";
+import { mayHaveHoles, messagesIn, storedRange, wasCompacted } from "../../../node/console/holes.js";
 import { addSample, nextOffset } from "../../../node/console/lag.js";
 import { figuresOf } from "../../../node/console/topic-figures.js";
 
@@ -62,6 +62,16 @@ test("messages are counted exactly for a partition, and estimated for a part", (
   assert.deepEqual([600, 1150].map((start) => messagesIn({ ...range, start })), [105, 50]);
   assert.equal(figuresOf([offsets], undefined, 0, on(null)).stored, null);
   assert.equal(figuresOf([offsets], undefined, 0, { mode: "requested" }).stored, 1100);
+});
+
+test("transactions leave holes everywhere, without a compaction", () => {
+  for (const mode of /** @type {const} */ (["never", "requested"])) {
+    const compaction = { mode, partitions: [{ messages: 50, compacted: 0, horizon: 0 }] };
+    assert.deepEqual([mayHaveHoles({ compaction }), wasCompacted({ compaction })], [true, false]);
+    const range = /** @type {any} */ (storedRange(0, { start_offset: 0, high_watermark: 100 }, compaction));
+    assert.deepEqual([0, 60].map((start) => messagesIn({ ...range, start })), [50, 20]);
+  }
+  assert.equal(mayHaveHoles({ compaction: { mode: "requested" } }), false);
 });
 
 test("the lag of a group says nothing about its offsets, and a compaction is no progress", () => {
