@@ -126,7 +126,7 @@ impl TestPeer {
             Request::Pull(pull) => {
                 let from = if let StartPosition::Offset(from) = pull.from { from } else { self.start };
                 let batches = vec![stored(from, &self.log[(from - self.start) as usize..][..1])];
-                Ok(Answer::Pulled { from, batches, high_watermark: 0, log_start: self.start })
+                Ok(Answer::Pulled { from, batches, high_watermark: 0, log_start: self.start, ends: None })
             }
             Request::DeleteRecords { before, .. } => {
                 self.log.drain(..(before - self.start) as usize);

@@ -36,7 +36,9 @@ fn fixture(count: u64) -> Fixture {
         .collect();
     let entries = (1..).zip(&batches).map(|(index, stored)| {
         let StoredBatch { base_offset, timestamp_ms, batch } = stored.clone();
-        let data = SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch }.encode();
+        let data =
+            SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch, mark: None }
+                .encode();
         Entry { index, term: 1, kind: 0, data }
     });
     let positions = log.write(&[Op::Append { shard: SHARD, entries: entries.collect() }]).unwrap();
@@ -240,7 +242,10 @@ fn merging_combines_files_and_drops_deleted_records() {
     slot.apply(1, &SlotCommand::Open { partition: PARTITION, version: 1 });
     for (index, stored) in (2..).zip(&f.batches) {
         let StoredBatch { base_offset, timestamp_ms, batch } = stored.clone();
-        slot.apply(index, &SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch });
+        slot.apply(
+            index,
+            &SlotCommand::Publish { partition: PARTITION, base_offset, timestamp_ms, batch, mark: None },
+        );
     }
     let sources = [f.in_file(1, 0..5), f.in_file(2, 5..9)];
     let [BatchSource::File { file: first, .. }, BatchSource::File { file: second, .. }] = &sources else {
@@ -302,6 +307,7 @@ fn two_shards() -> TwoShards {
                 base_offset,
                 timestamp_ms: 7,
                 batch: batch.clone(),
+                mark: None,
             };
             let entry = Entry { index: base_offset + 1, term: 1, kind: 0, data: publish.encode() };
             let position = log.write(&[Op::Append { shard, entries: vec![entry] }]).unwrap()[0];

@@ -254,7 +254,7 @@ mod tests {
 
     fn answer(bytes: usize) -> Frame {
         let batches = vec![StoredBatch { base_offset: 0, timestamp_ms: 0, batch: vec![0; bytes].into() }];
-        let pulled = Answer::Pulled { from: 0, batches, high_watermark: 0, log_start: 0 };
+        let pulled = Answer::Pulled { from: 0, batches, high_watermark: 0, log_start: 0, ends: None };
         let result: Result<_, Error> = Ok(pulled);
         Frame::Response(ForwardedResponse { id: 1, result, path: Vec::new() })
     }

@@ -189,6 +189,7 @@ pub(super) mod tests {
             arriving: held.map(|(shard, _)| (shard, Vec::new())).collect(),
             removed: false,
             leads: 0,
+            oldest_transaction: None,
         };
         ClusterView::new(Arc::new(status), meta)
     }

@@ -83,7 +83,9 @@ impl BrokerClient {
             .flat_map(|open| &open.participants)
             .filter_map(|one| meta.topic_by_id(one.partition.0));
         let mut topics = topics.filter(|topic| topic.name.as_str() != KAFKA_GROUPS);
-        topics.try_for_each(|topic| self.caller.check(&meta.access, PUBLISH, meta.target_topic(&topic.name)))
+        topics.try_for_each(|topic| {
+            self.caller.check(&meta.access, PUBLISH, meta.target_topic(&topic.name)).map(drop)
+        })
     }
 
     /// The state of an ID, and the vertex of its coordinator.
