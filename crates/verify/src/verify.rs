@@ -1,5 +1,5 @@
 //! `hcube verify`: publishes numbered records, injects faults, and compares the stored records with the
-//! acknowledgements. It does the same with the keys of a compacted topic.
+//! acknowledgements. It does the same with the keys of a compacted topic, and with transactions.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -32,6 +32,7 @@ mod proxy;
 mod readers;
 mod report;
 mod schedule;
+mod transactions;
 
 pub use args::VerifyArgs;
 use check::Violations;
@@ -44,6 +45,7 @@ use proxy::Proxies;
 use readers::{ReadSampler, Subscription};
 use report::Report;
 use schedule::FaultKinds;
+use transactions::TransactionLoad;
 
 /// Every topic is read with all transports.
 const TRANSPORTS: [Transport; 3] = [Transport::Frames, Transport::Events, Transport::Polls];
@@ -211,7 +213,8 @@ async fn run_remote(
     let workload = Workload::start(args, seed, connection, Instant::now()).await?;
     let client = workload.client.clone();
     let compacted = workload.keys.iter().map(KeyLoad::topic);
-    let topics: Vec<Name> = workload.topics.iter().chain(compacted).cloned().collect();
+    let transactional = workload.transactions.iter().flat_map(TransactionLoad::topics);
+    let topics: Vec<Name> = workload.topics.iter().chain(compacted).chain(transactional).cloned().collect();
     output.info(format_args!("publishing {} messages/s for {} s", args.rate, args.duration.as_secs()));
     let finished = tokio::select! {
         () = tokio::time::sleep(args.duration) => workload.finish(&[], Vec::new(), connection, output).await,
@@ -241,6 +244,7 @@ struct Workload {
     load: Arc<Load>,
     /// The error says why the hypercube cannot compact.
     keys: Result<KeyLoad, String>,
+    transactions: Option<TransactionLoad>,
 }
 
 impl Workload {
@@ -252,6 +256,9 @@ impl Workload {
         begun: Instant,
     ) -> anyhow::Result<Self> {
         let client = client(connection)?;
+        if args.transactions {
+            transactions::ensure_supported(&client).await?;
+        }
         let prefix = format!("verify-{:08x}", rand::random::<u32>());
         let mut topics = Vec::new();
         for topic in 0..TOPICS {
@@ -271,8 +278,7 @@ impl Workload {
         // Distribute the clients over the peers.
         let mut next_client = || {
             turn += 1;
-            let (before, from) = connection.endpoints.split_at(turn % connection.endpoints.len());
-            self::client(&connection.with_endpoints([from, before].concat()))
+            self::client(&rotated(connection, turn))
         };
         for (topic, name) in (0u16..).zip(&topics) {
             for transport in TRANSPORTS {
@@ -282,7 +288,7 @@ impl Workload {
             let mut rate = f64::from(args.rate) / f64::from(TOPICS);
             if args.kafka {
                 rate /= 2.0;
-                subscriptions.push(Subscription::start_kafka(&addresses, topic, name)?);
+                subscriptions.push(Subscription::start_kafka("live", &addresses, topic, name)?);
                 for is_idempotent in [true, false] {
                     kafka.extend((0..PARTITIONS).map(|partition| KafkaProducer {
                         addresses: addresses.clone(),
@@ -304,8 +310,6 @@ impl Workload {
             }
         }
         let writers = (0..keys::WRITERS).map(|_| next_client()).collect::<anyhow::Result<_>>()?;
-        let load = Arc::new(Load::start(producers, kafka, begun));
-        let shared_load = Arc::clone(&load);
         let clients = connection
             .endpoints
             .iter()
@@ -314,10 +318,20 @@ impl Workload {
                 Ok(only.retry_timeout(Duration::ZERO).request_timeout(ATTEMPT_TIMEOUT).build()?)
             })
             .collect::<anyhow::Result<Vec<Client>>>()?;
+        let transactions = if args.transactions {
+            Some(
+                TransactionLoad::start(&prefix, connection, &clients, args.kafka.then_some(addresses))
+                    .await?,
+            )
+        } else {
+            None
+        };
+        let load = Arc::new(Load::start(producers, kafka, begun));
+        let shared_load = Arc::clone(&load);
         let keys = created.map(|()| KeyLoad::start(compacted, writers, clients.clone()));
         let sampler =
             ReadSampler::start(topics.clone(), clients, SAMPLE_INTERVAL, move || shared_load.ends());
-        Ok(Self { seed, client, topics, subscriptions, sampler, load, keys })
+        Ok(Self { seed, client, topics, subscriptions, sampler, load, keys, transactions })
     }
 
     /// Stops publishing, reads all records, and checks them.
@@ -329,6 +343,7 @@ impl Workload {
         output: &Output,
     ) -> anyhow::Result<Report> {
         self.keys.iter().for_each(KeyLoad::stop);
+        self.transactions.iter().for_each(TransactionLoad::stop);
         let samples = self.sampler.finish().await;
         let load = Arc::into_inner(self.load).expect("the sampler has dropped its reference");
         output.info("waiting for the last acknowledgements");
@@ -370,8 +385,19 @@ impl Workload {
             Ok(keys) => keys.finish(&client, &mut violations, &mut problems).await,
             Err(reason) => KeysReport { skipped: Some(reason), ..KeysReport::default() },
         };
-        Ok(Report::new(self.seed, faults, &published, &history, compaction, violations, problems))
+        let transactions = match self.transactions {
+            Some(load) => Some(load.finish(&client, &mut violations, &mut problems).await),
+            None => None,
+        };
+        let report = Report::new(self.seed, faults, &published, &history, compaction, violations, problems);
+        Ok(report.with_transactions(transactions))
     }
+}
+
+/// The same endpoints, beginning with another one for each `turn`.
+fn rotated(connection: &Connection, turn: usize) -> Connection {
+    let (before, from) = connection.endpoints.split_at(turn % connection.endpoints.len());
+    connection.with_endpoints([from, before].concat())
 }
 
 fn client(connection: &Connection) -> anyhow::Result<Client> {

@@ -39,6 +39,9 @@ pub struct VerifyArgs {
     /// Publish half of the messages, and read all of them, with the Kafka client `kcat` too, with and without idempotence
     #[arg(long, conflicts_with = "tls")]
     pub kafka: bool,
+    /// Also write transactions, with --kafka those of Kafka too; look for aborted reads, lost and torn transactions, duplicates and stalled readers
+    #[arg(long)]
+    pub transactions: bool,
     /// Messages per second, over all producers
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u32).range(10..=20_000))]
     pub rate: u32,

@@ -42,13 +42,21 @@ pub struct Violations {
     pub resurrected: u64,
     /// Reads by key that missed an acknowledged write.
     pub stale_reads: u64,
+    /// Messages of aborted transactions, counted for each reader and replica.
+    pub aborted_reads: u64,
+    /// Committed transactions without any message.
+    pub lost_transactions: u64,
+    /// Transactions with only some of their messages.
+    pub torn_transactions: u64,
+    /// Readers that did not reach the end of a partition with transactions.
+    pub stalled_readers: u64,
     /// Descriptions of the first violations.
     pub examples: Vec<String>,
 }
 
 impl Violations {
     /// All counts with their names.
-    pub fn counts(&self) -> [(&'static str, u64); 15] {
+    pub fn counts(&self) -> [(&'static str, u64); 19] {
         [
             ("lost", self.lost),
             ("misplaced", self.misplaced),
@@ -65,6 +73,10 @@ impl Violations {
             ("wrong values", self.wrong_values),
             ("deleted keys that came back", self.resurrected),
             ("stale reads by key", self.stale_reads),
+            ("aborted reads", self.aborted_reads),
+            ("lost transactions", self.lost_transactions),
+            ("torn transactions", self.torn_transactions),
+            ("stalled readers", self.stalled_readers),
         ]
     }
 

@@ -159,7 +159,9 @@ impl KafkaReader {
         name: &Name,
         log: Arc<Mutex<SubscriptionLog>>,
     ) -> anyhow::Result<Self> {
-        let mut kcat = start(addresses, name, &["-C", "-q", "-u", "-o", "beginning", "-f", "%p %o %s\n"])?;
+        let options =
+            ["-C", "-q", "-u", "-o", "beginning", "-f", "%p %o %s\n", "-X", "isolation.level=read_committed"];
+        let mut kcat = start(addresses, name, &options)?;
         let output = kcat.stdout.take().context("kcat has no output")?;
         tokio::spawn(async move {
             let mut lines = BufReader::new(output).lines();
@@ -179,7 +181,7 @@ impl Drop for KafkaReader {
     }
 }
 
-fn start(addresses: &str, name: &Name, options: &[&str]) -> anyhow::Result<Child> {
+pub fn start(addresses: &str, name: &Name, options: &[&str]) -> anyhow::Result<Child> {
     let mut kcat = Command::new("kcat");
     // With -E, it continues after all peers were down.
     kcat.args(["-E", "-b", addresses, "-t", name.as_str()]).args(options);

@@ -56,9 +56,11 @@ impl Subscription {
     }
 
     /// Reads the topic as a Kafka client.
-    pub fn start_kafka(addresses: &str, topic: u16, name: &Name) -> anyhow::Result<Self> {
-        let log =
-            SubscriptionLog { name: format!("the Kafka reader of topic {topic}"), records: BTreeMap::new() };
+    pub fn start_kafka(kind: &str, addresses: &str, topic: u16, name: &Name) -> anyhow::Result<Self> {
+        let log = SubscriptionLog {
+            name: format!("the {kind} Kafka reader of topic {topic}"),
+            records: BTreeMap::new(),
+        };
         let log = Arc::new(Mutex::new(log));
         let kcat = KafkaReader::start(addresses, topic, name, Arc::clone(&log))?;
         Ok(Self { topic, log, reader: Reader::Kafka { _kcat: kcat } })

@@ -11,6 +11,7 @@ use super::keys::KeysReport;
 use super::load_state::LoadResult;
 use super::nemesis::{FaultRecord, seconds};
 use super::outage;
+use super::transactions::TransactionsReport;
 
 /// One fault in the timeline.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -39,6 +40,8 @@ pub struct Report {
     samples: u64,
     replicas: u64,
     compaction: KeysReport,
+    /// `None` without `--transactions`.
+    transactions: Option<TransactionsReport>,
     violations: Violations,
     /// Errors other than violated guarantees.
     problems: Vec<String>,
@@ -92,6 +95,7 @@ impl Report {
             samples: history.samples.len() as u64,
             replicas: history.replicas.values().map(|replicas| replicas.len() as u64).sum(),
             compaction,
+            transactions: None,
             violations,
             problems,
             data_dir: None,
@@ -101,6 +105,10 @@ impl Report {
     /// Whether all guarantees held, all records were acknowledged, and no other error occurred.
     pub fn passed(&self) -> bool {
         self.passed
+    }
+
+    pub fn with_transactions(self, transactions: Option<TransactionsReport>) -> Self {
+        Self { transactions, ..self }
     }
 
     /// Sets the directory where data and logs were kept.
@@ -114,6 +122,9 @@ impl Report {
         }
         output.table(&self.timeline())?;
         output.line(self.compaction_summary().as_bytes())?;
+        if let Some(transactions) = &self.transactions {
+            output.line(transactions_summary(transactions).as_bytes())?;
+        }
         let counts = self.violations.counts().into_iter().filter(|(_, count)| *count > 0);
         for (name, count) in counts {
             output.line(format!("{name}: {}", grouped(count)).as_bytes())?;
@@ -175,6 +186,23 @@ impl Report {
         }
         table
     }
+}
+
+fn transactions_summary(report: &TransactionsReport) -> String {
+    let [committed, aborted, unknown] = [report.committed, report.aborted, report.unknown].map(grouped);
+    let [repeated, dropped] = [report.repeated_requests, report.dropped_requests].map(grouped);
+    let kafka = match [report.kafka_committed, report.kafka_aborted, report.kafka_abandoned] {
+        [0, 0, 0] => String::new(),
+        [committed, aborted, abandoned] => {
+            format!(" (Kafka: {committed} committed, {aborted} aborted, {abandoned} abandoned)")
+        }
+    };
+    format!(
+        "transactions: {committed} committed, {aborted} aborted, {unknown} unknown{kafka}; {repeated} requests repeated, \
+         {dropped} dropped; {} readers and replicas compared in {:.1} s",
+        report.readers,
+        seconds(report.check_ms),
+    )
 }
 
 #[cfg(test)]
