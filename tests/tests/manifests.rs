@@ -66,6 +66,8 @@ fn registered(path: &str, prefix: &str) -> Vec<RegisteredMetric> {
 fn metrics_of_peers() -> Vec<RegisteredMetric> {
     let files = [
         ("node/src/metrics.rs", "hcube"),
+        ("node/src/metrics/compaction.rs", "hcube"),
+        ("node/src/metrics/transactions.rs", "hcube"),
         ("node/src/metrics/groups.rs", "hcube_group"),
         ("node/src/metrics/kafka_groups.rs", "hcube_kafka_group"),
         ("node/src/metrics/http.rs", "hcube_http"),

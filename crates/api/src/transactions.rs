@@ -224,7 +224,7 @@ mod tests {
             [("a", 1), ("b", 3), ("b", 4)]
         );
         let problem = AtomicQuery::default().messages(body, PublishLimits::default()).unwrap_err();
-        assert_eq!(problem.extra["line"], 3);
+        assert_eq!(problem.line, Some(3));
         assert!(AtomicQuery::parse("sequence=7").is_err());
     }
 

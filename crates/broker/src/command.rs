@@ -14,7 +14,6 @@ use hcube_core::ids::{ConsumerGroupId, ProducerId, TopicId};
 use hcube_core::topic::{Name, read_name};
 use serde::{Deserialize, Serialize};
 
-use crate::slot::CompactionDecision;
 use crate::transaction::{TransactionCommand, TransactionMark};
 
 /// Bytes before the record batch in a publish.
@@ -83,6 +82,19 @@ pub enum SlotCommand {
     Compact { partition: PartitionId, decision: CompactionDecision },
     /// Tag 12, from [`hcube_core::feature::TRANSACTIONS`] on. Encoded with postcard.
     Transaction(TransactionCommand),
+}
+
+/// How far the leader has decided to compact a partition, see [`crate::slot::CompactionState`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CompactionDecision {
+    pub below: u64,
+    pub horizon: u64,
+    /// Becomes the horizon when the tombstones below it have been there for long enough. Without effect unless it is higher.
+    pub next_horizon: u64,
+    /// Since when the leader has had no value that one of these tombstones deletes, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// At least `below`. No transaction is open before it.
+    pub clear_below: u64,
 }
 
 /// A change of a slot's time, see [`crate::slot::TimeCorrection`]. All times are in milliseconds since 1970.

@@ -31,19 +31,19 @@ pub struct Proposals {
     /// A change of the slot's time, with the log index.
     time_change: Option<u64>,
     /// The last change of each transaction in a partition, with the log index. `None` if it ends the transaction.
-    transactions: BTreeMap<PartitionId, BTreeMap<TransactionalId, (u64, Option<Membership>)>>,
+    transactions: BTreeMap<PartitionId, BTreeMap<TransactionalId, (u64, Option<JoinedTransaction>)>>,
 }
 
 /// A transaction that is open in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Membership {
+pub struct JoinedTransaction {
     pub serial: Serial,
     pub producer: ProducerEpoch,
     /// The producer of its batches. [`ProducerId::NONE`] if they are held.
     pub writer: ProducerId,
 }
 
-impl Membership {
+impl JoinedTransaction {
     fn new(head: &TransactionHead, writer: ProducerId) -> Self {
         Self { serial: head.serial, producer: head.producer, writer }
     }
@@ -134,17 +134,20 @@ impl Proposals {
 
     /// The transaction of an ID that will be open in a partition after all proposals are applied.
     #[must_use]
-    pub fn membership(
+    pub fn joined(
         &self,
         slot: &SlotStateMachine,
         partition: PartitionId,
         id: &TransactionalId,
-    ) -> Option<Membership> {
+    ) -> Option<JoinedTransaction> {
         if let Some((_, pending)) = self.transactions.get(&partition).and_then(|all| all.get(id)) {
             return *pending;
         }
         let open = slot.partition(partition)?.open_transactions().iter().find(|open| open.head.id == *id)?;
-        Some(Membership::new(&open.head, open.records.map_or(ProducerId::NONE, |records| records.producer)))
+        Some(JoinedTransaction::new(
+            &open.head,
+            open.records.map_or(ProducerId::NONE, |records| records.producer),
+        ))
     }
 
     /// The log index of the last pending command that begins or ends a transaction in a partition, or holds its records.
@@ -167,7 +170,7 @@ impl Proposals {
         let pending = self.transactions.get(&partition).into_iter().flat_map(BTreeMap::keys);
         let mut ids = applied.map(|open| &open.head.id).chain(pending);
         writer != ProducerId::NONE
-            && ids.any(|id| self.membership(slot, partition, id).is_some_and(|open| open.writer == writer))
+            && ids.any(|id| self.joined(slot, partition, id).is_some_and(|open| open.writer == writer))
     }
 
     fn change_transaction(
@@ -175,7 +178,7 @@ impl Proposals {
         index: u64,
         partition: PartitionId,
         id: &TransactionalId,
-        open: Option<Membership>,
+        open: Option<JoinedTransaction>,
     ) {
         self.transactions.entry(partition).or_default().insert(id.clone(), (index, open));
     }
@@ -220,7 +223,7 @@ impl Proposals {
             (SlotCommand::Publish { partition, base_offset, timestamp_ms, mark, .. }, Some(batch)) => {
                 match mark.as_deref() {
                     Some(TransactionMark::Begin(head)) => {
-                        let open = Membership::new(head, batch.producer().id);
+                        let open = JoinedTransaction::new(head, batch.producer().id);
                         self.change_transaction(index, *partition, &head.id, Some(open));
                     }
                     Some(TransactionMark::End { id, .. }) => {
@@ -245,7 +248,7 @@ impl Proposals {
                     index,
                     *partition,
                     &head.id,
-                    Some(Membership::new(head, ProducerId::NONE)),
+                    Some(JoinedTransaction::new(head, ProducerId::NONE)),
                 );
             }
             (SlotCommand::Transaction(TransactionCommand::Discard { partition, id }), _) => {

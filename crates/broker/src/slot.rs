@@ -7,6 +7,7 @@ mod aborted;
 mod compaction;
 mod idle_producers;
 mod marks;
+mod open_transactions;
 pub mod partition;
 mod producers;
 pub mod progress;
@@ -31,15 +32,15 @@ use crate::transaction::TransactionMark;
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
 pub use compaction::{COUNTED_BYTES_MAX, DecisionTime};
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
+pub use open_transactions::OpenTransaction;
 pub use partition::{Chunk, ChunkLocation, PartitionState};
-pub use producers::{Admission, BatchMetadata, ProducerState, SequenceError};
+pub use producers::{Admission, BatchMetadata, ProducerState, ProducerView, SequenceError};
 pub use progress::GroupProgress;
 pub use time::TimeCorrection;
 pub use time_index::TimeSpan;
 pub use transactional_ids::{
     CoordinatedTransaction, TransactionResult, TransactionalIdState, TransactionalIds,
 };
-pub use transactions::OpenTransaction;
 
 /// Maximum size of a registration in the encoded state, without the name.
 const REGISTRATION_BYTES: usize = 30;

@@ -8,12 +8,10 @@ use std::fmt;
 use bytes::Bytes;
 use hcube_core::access::{ISSUER_SCOPE, SCOPE_SEPARATOR};
 use hcube_core::ids::Slot;
-use hcube_core::record::Batch;
 use hcube_core::topic::{alias_of, slot_of};
 use serde::{Deserialize, Serialize};
 
-use crate::command::PartitionId;
-use crate::request::TopicRef;
+use crate::PartitionId;
 
 /// The longest timeout of a transaction in milliseconds, as in Kafka.
 pub const TIMEOUT_MS_MAX: u32 = 900_000;
@@ -157,16 +155,6 @@ pub struct TransactionRef {
     pub joins: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TransactionalPublish {
-    pub topic: TopicRef,
-    pub partition: u16,
-    pub batch: Batch,
-    pub transaction: TransactionRef,
-    /// Whether the partition keeps the records in its state, and only appends them at the commit. For the offsets of Kafka's groups.
-    pub is_held: bool,
-}
-
 /// The outcome of a transaction, for one participant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionEnd {
@@ -202,24 +190,15 @@ pub enum TransactionCommand {
         id: TransactionalId,
         change: TransactionChange,
         term: u64,
-        time_ms: u64,
+        /// An end needs none.
+        time_ms: Option<u64>,
     },
     /// Removes the IDs that have no transaction, and were last used before this time.
-    ForgetIdle {
-        before_ms: u64,
-    },
-    /// See [`TransactionalPublish::is_held`].
-    Hold {
-        partition: PartitionId,
-        head: TransactionHead,
-        time_ms: u64,
-        batch: Bytes,
-    },
+    ForgetIdle { before_ms: u64 },
+    /// See [`TransactionalPublish::is_held`](crate::request::TransactionalPublish::is_held).
+    Hold { partition: PartitionId, head: TransactionHead, time_ms: u64, batch: Bytes },
     /// Aborts held records.
-    Discard {
-        partition: PartitionId,
-        id: TransactionalId,
-    },
+    Discard { partition: PartitionId, id: TransactionalId },
 }
 
 /// Which records a reader sees.
@@ -239,12 +218,4 @@ pub enum Isolation {
 pub struct IsolatedEnds {
     pub committed: u64,
     pub uncommitted: u64,
-}
-
-/// The last batch of a producer in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProducerView {
-    pub id: hcube_core::ids::ProducerId,
-    pub epoch: u32,
-    pub last: crate::slot::BatchMetadata,
 }

@@ -62,7 +62,13 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
         }
         topics.push(TopicMessages { topic, partitioner: settings.partitioner, messages });
     }
-    let ack = publish_atomically(context.service, broker, topics, query.sequence).await;
+    let ack = publish_atomically(
+        (&context.service.atomic_ids, &context.service.round_robin),
+        broker,
+        topics,
+        query.sequence,
+    )
+    .await;
     drop((body.memory, work));
     Ok(response::json(StatusCode::OK, &ack?))
 }

@@ -9,7 +9,8 @@ use hcube_api::messages::{
     BatchAck, FailedPart, ParsedMessage, PublishAck, PublishRequest, unknown_partition,
 };
 use hcube_api::{Code, Problem};
-use hcube_broker::transaction::{TransactionRef, TransactionalPublish};
+use hcube_broker::request::TransactionalPublish;
+use hcube_broker::transaction::TransactionRef;
 use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};

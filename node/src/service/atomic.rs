@@ -15,8 +15,7 @@ use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Name;
 
-use super::Service;
-use super::append::{OrderedAppender, split};
+use super::append::{OrderedAppender, RoundRobin, split};
 use super::blocking::run_blocking;
 use super::broker::BrokerClient;
 use super::error::RETRY_AFTER_MS;
@@ -74,12 +73,12 @@ fn decision(producer: ProducerEpoch, commits: bool) -> TransactionChange {
 /// # Errors
 /// `publish-unknown` if they may be committed. After all others they are not.
 pub(crate) async fn publish_atomically(
-    service: &Service,
+    (ids, round_robin): (&IdPool, &RoundRobin),
     broker: &BrokerClient,
     topics: Vec<TopicMessages>,
     sequence: Option<(Name, u64)>,
 ) -> Result<AtomicAck, Problem> {
-    let borrowed = service.atomic_ids.borrow();
+    let borrowed = ids.borrow();
     let id = broker.transactional_id(&match &sequence {
         Some((publisher, _)) => format!("hcube.atomic.{publisher}"),
         None => format!("hcube.atomic-{}-{}", broker.handle.status().node, borrowed.1),
@@ -87,8 +86,7 @@ pub(crate) async fn publish_atomically(
     let mut partitions = Vec::new();
     for messages in topics {
         broker.allow_transactions(&messages.topic).await.map_err(without_effect)?;
-        let (topic, default) =
-            (Arc::clone(&messages.topic), service.round_robin.next(messages.topic.partitions));
+        let (topic, default) = (Arc::clone(&messages.topic), round_robin.next(messages.topic.partitions));
         partitions.extend(
             distribute(messages, default)?
                 .into_iter()

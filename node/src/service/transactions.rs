@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
-use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, TransactionalIdState};
+use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, TransactionalIdState};
 use hcube_broker::transaction::{
-    ID_BYTES_MAX, Participant, ProducerView, TransactionAnswer, TransactionChange, TransactionQuery,
-    TransactionalId,
+    ID_BYTES_MAX, Participant, TransactionAnswer, TransactionChange, TransactionQuery, TransactionalId,
 };
 use hcube_broker::{Answer, Request};
 use hcube_coordinator::id::GroupId;

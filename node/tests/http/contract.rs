@@ -53,6 +53,9 @@ async fn every_endpoint_is_served_as_documented() {
         if endpoint.operation == Operation::Publish {
             request = request.header("hcube-key", "k");
         }
+        if endpoint.operation == Operation::PublishAtomically {
+            request = request.body(r#"{"topic": "t", "value": 1}"#);
+        }
         if endpoint.operation == Operation::PublishStream {
             request = request.header("connection", "upgrade").header("upgrade", PROTOCOL);
         }

@@ -136,7 +136,7 @@ async fn a_stream_needs_the_upgrade_header() {
     assert_eq!(send(cube.get(0, "/v1/publish")).await.code(), "invalid-argument");
     let other = cube.get(0, "/v1/publish").header("connection", "upgrade").header("upgrade", "websocket");
     assert_eq!(send(other).await.code(), "invalid-argument");
-    assert_eq!(send(cube.post(0, "/v1/publish")).await.code(), "method-not-allowed");
+    assert_eq!(send(cube.request(0, reqwest::Method::PUT, "/v1/publish")).await.code(), "method-not-allowed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

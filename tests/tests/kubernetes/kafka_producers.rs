@@ -1,4 +1,4 @@
-//! Producers of librdkafka, Java and franz-go outside the cluster, while peers pause, restart, join and leave.
+//! Producers of librdkafka, Java and franz-go, and Kafka Streams, outside the cluster, while peers pause, restart, join and leave.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -15,14 +15,38 @@ use crate::outages::{RevertOnDrop, pause_peer, restart_peer};
 const ORDER: &str =
     r#"exec "$0" order --bootstrap "$2" --ca "$1/ca.crt" --token "$1/token" --rate 40 >"$1/log" 2>&1"#;
 
+/// The same for Streams.
+const COUNTS: &str = r#"exec "$0" counts "$2" "$1/ca.crt" "$1/token" >"$1/log" 2>&1"#;
+
 #[test]
 fn producers_behind_a_node_port_keep_their_order_during_faults() {
-    let namespace = Namespace::exclusive("hct-kafka-producers");
+    run_clients("hct-kafka-producers", (ORDER, "all producers publish"), 5, disturb);
+}
+
+#[test]
+#[ignore = "JVMs take the machine for themselves"]
+fn streams_counts_exactly_once_through_scaling() {
+    run_clients("hct-kafka-streams", (COUNTS, "Streams counts"), 7, |demo| {
+        for peers in [7, 3] {
+            demo.scale(peers);
+            let _ = demo.wait_complete();
+        }
+    });
+}
+
+/// Runs a script behind a `NodePort`, and makes the faults after it has printed its line.
+fn run_clients(
+    namespace: &'static str,
+    (script, line): (&str, &str),
+    peers_max: u16,
+    faults: fn(&Hypercube<'_>),
+) {
+    let namespace = Namespace::exclusive(namespace);
     let node = node_address();
     let mut exposed = spec(3);
     exposed["service"] = json!({ "type": "NodePort" });
     exposed["hosts"] = json!([node]);
-    let demo = Hypercube::apply(&namespace, "demo", &exposed, 5);
+    let demo = Hypercube::apply(&namespace, "demo", &exposed, peers_max);
     let service = namespace.get("service", "demo").expect("the Hypercube has a Service");
     let bootstrap = format!("{node}:{}", service["spec"]["ports"][0]["nodePort"]);
     let status = demo.hcube_port_forwarded(&["k8s", "status", "--output", "json"]).json();
@@ -33,20 +57,20 @@ fn producers_behind_a_node_port_keep_their_order_during_faults() {
         std::fs::write(dir.path().join(name), text).expect("a temporary directory takes a file");
     }
     let mut command = Command::new("sh");
-    command.args(["-c", ORDER, &operator::repository("tests/kafka/run")]).arg(dir.path()).arg(&bootstrap);
+    command.args(["-c", script, &operator::repository("tests/kafka/run")]).arg(dir.path()).arg(&bootstrap);
     let mut order = RunningCommand::start(command);
     let log = || std::fs::read_to_string(dir.path().join("log")).unwrap_or_default();
     let pid = Pid::from_raw(order.id().cast_signed()).expect("a child has an ID");
     // The first run downloads and builds the clients.
     eventually("producers that publish", seconds(900), || {
         assert!(order.is_running(), "{}", log());
-        log().contains("all producers publish").then_some(())
+        log().contains(line).then_some(())
     });
     {
         // The signal ends the time for faults. The checker then reads the topic.
         let _end =
             RevertOnDrop(|| kill_process(pid, Signal::TERM).expect("a child exists until it is awaited"));
-        disturb(&demo);
+        faults(&demo);
     }
     assert_eq!(order.finish(seconds(420)).code, Some(0), "{}", log());
 }

@@ -6,12 +6,14 @@ use hcube_core::ids::ShardId;
 
 use super::Peer;
 use super::calls::{Call, CallId, Origin};
-use super::participant::GrantKey;
+use crate::command::PartitionId;
 use crate::request::{Answer, Error, Request};
-use crate::transaction::TransactionEnd;
+use crate::transaction::{TransactionEnd, TransactionalId};
 
 /// Timeout of an errand in milliseconds. It is repeated if it is still needed.
 const TIMEOUT_MS: u64 = 10_000;
+
+pub(super) type GrantKey = (ShardId, PartitionId, TransactionalId);
 
 #[derive(Debug)]
 pub(super) enum Errand {

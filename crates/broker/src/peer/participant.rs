@@ -13,16 +13,16 @@ use hcube_core::record::{Batch, BatchProducer, RECORD_BYTES_MIN};
 use super::Peer;
 use super::call::Blocked;
 use super::calls::{Call, CallId};
-use super::errands::Errand;
+use super::errands::{Errand, GrantKey};
 use super::leader::LeaderStep;
 use crate::command::{PartitionId, SlotCommand};
 use crate::proposals::PublishDecision;
-use crate::request::{Answer, Error, Request};
+use crate::request::{Answer, Error, Request, TransactionalPublish};
 use crate::slot::{OpenTransaction, PartitionState};
 use crate::transaction::{
     Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionCommand,
     TransactionEnd, TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef,
-    TransactionalId, TransactionalPublish,
+    TransactionalId,
 };
 
 /// Transactions that are open in one partition.
@@ -31,8 +31,6 @@ const OPEN_MAX: usize = 1_000;
 const HELD_BYTES_MAX: usize = BATCH_RECORDS_MAX as usize * RECORD_BYTES_MIN;
 /// A grant that no outcome has revoked is forgotten after this many milliseconds.
 const GRANT_MS: u64 = 30_000;
-
-pub(super) type GrantKey = (ShardId, PartitionId, TransactionalId);
 
 #[derive(Debug)]
 struct JoinGrant {
@@ -121,7 +119,7 @@ impl Peer {
         writer: ProducerId,
     ) -> Result<Joining, Blocked> {
         let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
-        let open = replica.proposals.membership(&replica.slot, partition, id);
+        let open = replica.proposals.joined(&replica.slot, partition, id);
         if let Some(open) = open.filter(|open| open.producer == *producer) {
             let is_same = open.writer == writer;
             return if is_same {
@@ -270,7 +268,7 @@ impl Peer {
         let (partition, id, commits) = (end.participant.partition, end.id.clone(), end.commits);
         let is_ended = |serial| serial == end.serial || failpoints::is_enabled(Failpoint::EndIgnoresSerial);
         let open = proposals
-            .membership(slot, partition, &id)
+            .joined(slot, partition, &id)
             .filter(|open| is_ended(open.serial) && !proposals.closes(partition.0));
         let pending = proposals.transaction_index(partition, &id);
         let Some(open) = open else {

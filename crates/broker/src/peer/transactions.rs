@@ -83,6 +83,12 @@ impl Peer {
         };
         match change {
             TransactionChange::Join { .. } if is_ending() => return Err(Blocked::Park),
+            // With a wrong time, the transaction or its ID would expire early.
+            TransactionChange::Join { .. } | TransactionChange::Init { .. }
+                if self.time_ms(shard).is_none() =>
+            {
+                return Err(Blocked::Park);
+            }
             // Transactions can still end.
             TransactionChange::Join { .. } if self.disk_full => return Err(Error::DiskFull.into()),
             TransactionChange::Init { .. } if self.disk_full && ids.get(id).is_none() => {
@@ -100,7 +106,8 @@ impl Peer {
 
     fn change_command(&self, shard: ShardId, id: &TransactionalId, change: TransactionChange) -> SlotCommand {
         let term = self.leadership(shard).and_then(|leadership| leadership.term).unwrap_or_default();
-        let time_ms = self.time_ms(shard).unwrap_or(self.now.wall_ms);
+        let latest_ms = self.slots.get(&shard).map_or(0, |replica| replica.slot.timestamp_ms());
+        let time_ms = self.time_ms(shard).map(|time_ms| time_ms.max(latest_ms));
         SlotCommand::Transaction(TransactionCommand::Change { id: id.clone(), change, term, time_ms })
     }
 

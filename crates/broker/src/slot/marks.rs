@@ -7,18 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the leader has decided. Replicated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct CompactionDecision {
-    pub below: u64,
-    pub horizon: u64,
-    /// Becomes the horizon when the tombstones below it have been there for long enough. Without effect unless it is higher.
-    pub next_horizon: u64,
-    /// Since when the leader has had no value that one of these tombstones deletes, in milliseconds since 1970.
-    pub since_ms: u64,
-    /// At least `below`. No transaction is open before it.
-    pub clear_below: u64,
-}
+pub use crate::command::CompactionDecision;
 
 /// How far the records of one replica are compacted. They change together with its chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

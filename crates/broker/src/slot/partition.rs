@@ -10,9 +10,9 @@ use hcube_log::SortedFileId;
 use serde::{Deserialize, Serialize};
 
 use super::marks::{CompactionMarks, CompactionState};
+use super::open_transactions::PartitionTransactions;
 use super::producers::{Admission, BatchMetadata, ProducerState, Producers};
 use super::progress::{ChangeContext, GroupProgress};
-use super::transactions::PartitionTransactions;
 use crate::command::{GroupChange, GroupRules};
 
 /// Maximum size of an open partition in the encoded state.
@@ -230,7 +230,7 @@ impl PartitionState {
 
     /// The last batch of each producer.
     #[must_use]
-    pub fn producer_views(&self) -> Vec<crate::transaction::ProducerView> {
+    pub fn producer_views(&self) -> Vec<super::producers::ProducerView> {
         self.producers.views().collect()
     }
 

@@ -8,8 +8,6 @@ use hcube_core::limits;
 use hcube_core::record::{Batch, BatchProducer};
 use serde::{Deserialize, Serialize};
 
-use crate::transaction::ProducerView;
-
 /// A stored batch, for the detection of duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchMetadata {
@@ -18,6 +16,14 @@ pub struct BatchMetadata {
     pub records: u32,
     pub base_offset: u64,
     pub timestamp_ms: u64,
+}
+
+/// The last batch of a producer in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerView {
+    pub id: ProducerId,
+    pub epoch: u32,
+    pub last: BatchMetadata,
 }
 
 /// The latest epoch and batches of one producer in one partition.

@@ -11,7 +11,7 @@ use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
 use serde::{Deserialize, Serialize};
 
-use super::transactions::PartitionTransactions;
+use super::open_transactions::PartitionTransactions;
 use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::command::PartitionId;
 

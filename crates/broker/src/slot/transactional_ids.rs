@@ -211,11 +211,11 @@ impl TransactionalIds {
         id: &TransactionalId,
         change: &TransactionChange,
         serial: Serial,
-        time_ms: u64,
+        time_ms: Option<u64>,
     ) -> TransactionResult {
         if let Some(state) = self.0.get_mut(id) {
-            state.used_ms = time_ms;
-            return state.apply(change, serial, time_ms);
+            state.used_ms = time_ms.unwrap_or(state.used_ms);
+            return state.apply(change, serial, state.used_ms);
         }
         let &TransactionChange::Init { timeout_ms, fresh, sequence, .. } = change else {
             return Err(TransactionError::UnknownId);
@@ -227,7 +227,7 @@ impl TransactionalIds {
             transaction: None,
             sequence,
             committed_sequence: None,
-            used_ms: time_ms,
+            used_ms: time_ms.unwrap_or_default(),
         };
         self.0.insert(id.clone(), state);
         Ok(TransactionAnswer::Producer(fresh))

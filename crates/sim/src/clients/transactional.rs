@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use hcube_broker::request::TopicRef;
+use hcube_broker::request::{TopicRef, TransactionalPublish};
 use hcube_broker::transaction::{
     EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
-    TransactionRef, TransactionalId, TransactionalPublish,
+    TransactionRef, TransactionalId,
 };
 use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;

@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use hcube_broker::slot::TransactionalIdState;
-use hcube_broker::transaction::ProducerView;
+use hcube_broker::slot::{ProducerView, TransactionalIdState};
+
 use hcube_coordinator::topics::compile;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;

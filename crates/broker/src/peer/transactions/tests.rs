@@ -1,10 +1,12 @@
+//! Tests of whole transactions in a cluster in memory.
+
 use hcube_core::ids::NodeId;
 
 use super::super::tests::{TestCluster, batch, publish};
 use super::*;
 use crate::Event;
-use crate::request::TopicRef;
-use crate::transaction::{TransactionAnswer, TransactionRef, TransactionalPublish};
+use crate::request::{TopicRef, TransactionalPublish};
+use crate::transaction::{TransactionAnswer, TransactionRef};
 
 const PRODUCER: ProducerEpoch = ProducerEpoch { number: 7, epoch: 0 };
 

@@ -1,3 +1,5 @@
+//! Tests of the rules for epochs, outcomes and limits.
+
 use hcube_core::ids::{Slot, TopicId};
 
 use super::*;
@@ -31,7 +33,7 @@ fn decide(epoch: u16, commits: bool, fences: bool) -> TransactionChange {
 fn run(steps: &[(TransactionChange, TransactionResult)]) {
     let mut ids = TransactionalIds::default();
     for (number, (change, expected)) in steps.iter().enumerate() {
-        assert_eq!(ids.apply(&id("", "a"), change, SERIAL, 0), *expected, "step {number}: {change:?}");
+        assert_eq!(ids.apply(&id("", "a"), change, SERIAL, Some(0)), *expected, "step {number}: {change:?}");
     }
 }
 
@@ -103,12 +105,12 @@ fn a_tenant_has_a_quota_and_idle_ids_make_room() {
     let mut ids = TransactionalIds::default();
     let mut count = 0;
     while ids.has_room(&id("shop", count), BYTES_MAX) {
-        ids.apply(&id("shop", count), &init(None, None), SERIAL, count).unwrap();
+        ids.apply(&id("shop", count), &init(None, None), SERIAL, Some(count)).unwrap();
         count += 1;
     }
     assert!((20..=25).contains(&count), "{count}");
     assert!(ids.has_room(&id("shop", 0), BYTES_MAX) && ids.has_room(&id("other", 0), BYTES_MAX));
-    ids.apply(&id("shop", 0), &join(0), SERIAL, 0).unwrap();
+    ids.apply(&id("shop", 0), &join(0), SERIAL, Some(0)).unwrap();
     assert_eq!(ids.idle_before_ms(CROWDED_IDLE_MS, BYTES_MAX), None);
     assert_eq!(ids.idle_before_ms(IDLE_MS, 100 * BYTES_MAX), None);
     ids.forget_idle(ids.idle_before_ms(2 * CROWDED_IDLE_MS, BYTES_MAX).unwrap());
