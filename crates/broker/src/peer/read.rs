@@ -248,16 +248,20 @@ impl Peer {
         if state.chunks_from(from).next().is_none_or(|chunk| chunk.first > from) {
             return None;
         }
-        // Any chunk in a file may have only holes from this offset on, and any before the last abort only aborted records.
-        let aborted = state.aborted().into_iter().flat_map(|list| list.all());
-        let aborted_end = aborted.map(|records| records.end).max().unwrap_or(0);
+        // Any chunk in a file may have only holes from this offset on, and any among aborted batches may be one of them.
+        let spans = state.aborted().map(|list| list.spans(from)).unwrap_or_default();
+        let may_be_aborted = |chunk: &Chunk| {
+            spans
+                .get(spans.partition_point(|span| span.end <= chunk.first))
+                .is_some_and(|span| span.start < chunk.end)
+        };
         let mut has_record = false;
         for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end) {
             if has_record && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records)) {
                 break;
             }
             let is_batch = matches!(chunk.location, ChunkLocation::Log(_)) && chunk.holes == 0;
-            has_record |= !state.may_have_holes() || (is_batch && chunk.first >= aborted_end);
+            has_record |= !state.may_have_holes() || (is_batch && !may_be_aborted(chunk));
             bytes += chunk.bytes;
             sources.push(self.source(shard, chunk)?);
         }

@@ -66,6 +66,19 @@ impl AbortedList {
         due.map(|(_, records)| records.end).max().unwrap_or(0)
     }
 
+    /// The offsets from this one on in which batches may be aborted: in order, and without overlaps.
+    pub(crate) fn spans(&self, from: u64) -> Vec<Range<u64>> {
+        let mut spans: Vec<_> =
+            self.all.iter().filter(|one| one.end > from).map(|one| one.first..one.end).collect();
+        spans.sort_unstable_by_key(|span| span.start);
+        spans.dedup_by(|next, span| {
+            let is_joined = next.start <= span.end;
+            span.end = if is_joined { span.end.max(next.end) } else { span.end };
+            is_joined
+        });
+        spans
+    }
+
     #[must_use]
     pub fn within(&self, offsets: &Range<u64>) -> AbortedBatches {
         let cut = self.all.iter().map(|records| TransactionRecords {
@@ -126,6 +139,7 @@ mod tests {
     #[test]
     fn the_older_half_is_cleared_and_then_forgotten() {
         let mut list = list();
+        assert_eq!(list.spans(0), [0..9, 20..24]);
         assert_eq!([list.due_end(false), list.due_end(true)], [0, 9]);
         list.forget_below(21);
         assert_eq!((list.all().len(), list.forgotten()), (1, 9));
