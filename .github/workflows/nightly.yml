@@ -25,7 +25,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [tests/kafka/suites, tests/kafka/run tools, tests/kafka/run compaction]
+        command: [tests/kafka/suites, tests/kafka/run tools, tests/kafka/run compaction, tests/kafka/run transactions]
     steps:
       - uses: actions/checkout@v5
       - run: ${{ matrix.command }}

@@ -125,11 +125,11 @@ class Cluster:
 
 
 @contextmanager
-def hcube(peers: int) -> Iterator[Cluster]:
+def hcube(peers: int, *options: str) -> Iterator[Cluster]:
     port = 20000 + os.getpid() % 30 * 300
     with tempfile.TemporaryDirectory() as directory:
         place = ["--dir", f"{directory}/hypercube"]
-        run([HCUBE, "local", "up", "--peers", str(peers), "--base-port", str(port), *place])
+        run([HCUBE, "local", "up", "--peers", str(peers), "--base-port", str(port), *place, *options])
         try:
             yield Cluster("hcube", list(range(port, port + peers)), Path(directory))
         finally:
@@ -151,6 +151,8 @@ def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
                 "log.dirs": f"{directory}/{number}",
                 "min.insync.replicas": brokers // 2 + 1,
                 "offsets.topic.replication.factor": brokers,
+                "transaction.state.log.replication.factor": brokers,
+                "transaction.state.log.min.isr": brokers // 2 + 1,
             }
             file = cluster.properties(f"broker-{number}", settings)
             run(java("kafka.tools.StorageTool", "format", "-t", "aGN1YmUtYmVuY2gtMDAwMQ", "-c", file))

@@ -10,7 +10,7 @@ TOPICS = {f"{kind}.storage.topic": f"connect-{kind}" for kind in ["config", "off
 
 
 class Connect:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, exactly_once: bool = False) -> None:
         self.source = cluster.directory / "source.txt"
         self.sink = cluster.directory / "sink.txt"
         self.source.touch()
@@ -21,6 +21,9 @@ class Connect:
             "group.id": "connect",
             "listeners": self.url,
             "plugin.discovery": "service_load",
+            "exactly.once.source.support": "enabled" if exactly_once else "disabled",
+            # The successor of a killed worker waits for its open transaction in the topic of offsets.
+            "producer.transaction.timeout.ms": 20000,
             "offset.flush.interval.ms": 500,
             # The successor of a killed worker need not wait for it.
             "scheduled.rebalance.max.delay.ms": 0,

@@ -21,12 +21,19 @@ ROUND = ["pause", "pause", "pause", "kill", "kill", "restart all", "scale", "sca
 
 
 class Faults:
-    def __init__(self, cluster: Cluster, seed: int) -> None:
+    def __init__(self, cluster: Cluster, seed: int, kinds: list[str] = ROUND) -> None:
         self.cluster = cluster
+        self.kinds = kinds
         self.chance = random.Random(seed)
 
     def local(self, *arguments: str) -> str:
         return run([HCUBE, "local", *arguments, "--dir", str(self.cluster.directory / "hypercube")])
+
+    def command(self, endpoint: str, *arguments: str) -> str:
+        """Runs a command of hcube, with TLS as its administrator."""
+        files = self.cluster.directory / "hypercube"
+        access = ["--ca-file", str(files / "ca.crt"), "--token-file", str(files / "token")] if endpoint.startswith("https") else []
+        return run(["env", f"HCUBE_LOCAL_DIR={files}", HCUBE, *arguments, "--endpoint", endpoint, *access])
 
     def peers(self) -> Any:
         return json.loads(self.local("status", "-o", "json"))["peers"]
@@ -35,7 +42,7 @@ class Faults:
         peers = self.peers()
         if any(peer["state"] != "ready" for peer in peers):
             return False
-        slots = json.loads(run([HCUBE, "cluster", "status", "-o", "json", "--endpoint", peers[0]["endpoint"]]))["rebalance"]
+        slots = json.loads(self.command(peers[0]["endpoint"], "cluster", "status", "-o", "json"))["rebalance"]
         return not slots["under_replicated"] and not slots["without_majority"]
 
     def pause(self, pid: int) -> None:
@@ -52,7 +59,7 @@ class Faults:
 
     def plan(self) -> Iterator[tuple[str, Callable[[], object]]]:
         while True:
-            for kind in self.chance.sample(ROUND, len(ROUND)):
+            for kind in self.chance.sample(self.kinds, len(self.kinds)):
                 peers = self.peers()
                 peer = self.chance.choice(peers)
                 if kind == "pause":

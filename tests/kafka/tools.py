@@ -3,7 +3,14 @@
 import unittest
 
 from clusters import Cluster, eventually, hcube, java, kafka, run, running
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_INVALID,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    TopicPartition,
+)
 from connect import Connect
 
 
@@ -55,12 +62,6 @@ class Tools(unittest.TestCase):
         self.assertEqual(tool(cube, groups, "--list"), "")
         tool(cube, "TopicCommand", "--delete --topic t")
         self.assertNotIn("t", cube.admin().list_topics().topics)
-
-    def test_transactions_are_refused(self) -> None:
-        producer = Producer({"bootstrap.servers": self.cube.servers, "transactional.id": "t", "log_level": 0})
-        with self.assertRaises(KafkaException) as refusal:
-            producer.init_transactions(20)
-        self.assertTrue(refusal.exception.args[0].fatal(), refusal.exception)
 
     def test_connect_continues_after_a_restart(self) -> None:
         connect = Connect(self.cube)
@@ -119,6 +120,134 @@ class Tools(unittest.TestCase):
         copies = read(new, "orders", 100)
         self.assertEqual((len(copies), copies), (100, read(old, "orders", 100)))
         self.assertRegex(tool(new, "TopicCommand", "--describe --topic orders"), "Count: 2.*policy=compact")
+
+
+class Transactions(unittest.TestCase):
+    """With librdkafka, which has the protocol before KIP-890. Each test has a topic, an id and a group of its name."""
+
+    cube: Cluster
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.cube = cls.enterClassContext(hcube(3))
+
+    def setUp(self) -> None:
+        self.name = self.id().rpartition(".")[2]
+        self.cube.create(self.name, 2)
+
+    def producer(self, suffix: str = "", timeout_ms: int = 60_000) -> Producer:
+        settings = {"transactional.id": self.name + suffix, "transaction.timeout.ms": timeout_ms, "log_level": 0}
+        producer = Producer({"bootstrap.servers": self.cube.servers, **settings})
+        producer.init_transactions(60)
+        return producer
+
+    def begin(self, producer: Producer, value: str) -> None:
+        """Leaves a transaction open, with the value in both partitions."""
+        producer.begin_transaction()
+        for partition in range(2):
+            producer.produce(self.name, value, partition=partition)
+        self.assertEqual(producer.flush(60), 0)
+
+    def reader(self, isolation: str = "read_committed") -> Consumer:
+        settings = {"isolation.level": isolation, "enable.partition.eof": True, "enable.auto.commit": False}
+        reader = Consumer({"bootstrap.servers": self.cube.servers, "group.id": self.name, "fetch.wait.max.ms": 50, **settings})
+        self.addCleanup(reader.close)
+        return reader
+
+    def expect(self, isolation: str, values: dict[int, str], end: int) -> None:
+        """Both partitions have these values at these offsets. `end` is their end offset, and the position of a reader."""
+        reader = self.reader(isolation)
+        for partition in range(2):
+            start = TopicPartition(self.name, partition, 0)
+            # Kafka writes markers after its response.
+            eventually(f"the end is {end}", lambda: reader.get_watermark_offsets(start, 60)[1] >= end)  # noqa: B023
+            self.assertEqual(reader.get_watermark_offsets(start, 60), (0, end))
+            reader.assign([start])
+            found = {}
+            while (message := reader.poll(60)) is not None and not message.error():
+                found[message.offset()] = (message.value() or b"").decode()
+            assert message is not None, "the partition does not end"
+            self.assertEqual((found, message.error(), message.offset()), (values, KafkaError._PARTITION_EOF, end))
+            self.assertEqual(reader.position([start])[0].offset, end or OFFSET_INVALID)
+
+    def test_commit_and_abort(self) -> None:
+        producer = self.producer()
+        self.begin(producer, "first")
+        self.expect("read_committed", {}, 0)
+        self.expect("read_uncommitted", {0: "first"}, 1)
+        producer.commit_transaction(60)
+        self.expect("read_committed", {0: "first"}, 2)
+        self.begin(producer, "aborted")
+        producer.abort_transaction(60)
+        self.expect("read_committed", {0: "first"}, 4)
+        self.begin(producer, "last")
+        producer.commit_transaction(60)
+        self.expect("read_committed", {0: "first", 4: "last"}, 6)
+        self.expect("read_uncommitted", {0: "first", 2: "aborted", 4: "last"}, 6)
+
+    def test_an_open_transaction_delays_later_ones(self) -> None:
+        slow = self.producer("-slow")
+        fast = self.producer("-fast")
+        self.begin(slow, "slow")
+        self.begin(fast, "fast")
+        fast.commit_transaction(60)
+        self.expect("read_uncommitted", {0: "slow", 1: "fast"}, 3)
+        self.expect("read_committed", {}, 0)
+        slow.abort_transaction(60)
+        self.expect("read_committed", {1: "fast"}, 4)
+
+    def test_a_new_producer_fences_the_old_one(self) -> None:
+        old = self.producer()
+        self.begin(old, "old")
+        new = self.producer()
+        self.expect("read_committed", {}, 2)
+        self.begin(new, "new")
+        with self.assertRaises(KafkaException) as refusal:
+            old.commit_transaction(60)
+        self.assertEqual(refusal.exception.args[0].code(), KafkaError._FENCED)
+        new.commit_transaction(60)
+        self.expect("read_committed", {2: "new"}, 4)
+
+    def test_a_timeout_aborts(self) -> None:
+        producer = self.producer(timeout_ms=3000)
+        self.begin(producer, "late")
+        self.expect("read_committed", {}, 2)
+        with self.assertRaises(KafkaException) as refusal:
+            producer.commit_transaction(60)
+        self.assertEqual(refusal.exception.args[0].code(), KafkaError._FENCED)
+        self.expect("read_committed", {}, 2)
+
+    def test_a_timeout_above_the_maximum_is_refused(self) -> None:
+        with self.assertRaises(KafkaException) as refusal:
+            self.producer(timeout_ms=3_600_000)
+        self.assertEqual(refusal.exception.args[0].code(), KafkaError.INVALID_TRANSACTION_TIMEOUT)
+
+    def test_offsets_follow_their_transaction(self) -> None:
+        producer = self.producer()
+        stable = self.reader()
+        unstable = self.reader("read_uncommitted")
+
+        def send(offset: int) -> None:
+            self.begin(producer, "copy")
+            producer.send_offsets_to_transaction([TopicPartition(self.name, 0, offset)], stable.consumer_group_metadata(), 60)
+
+        def offset(reader: Consumer, seconds: int = 60) -> int:
+            return reader.committed([TopicPartition(self.name, 0)], seconds)[0].offset
+
+        send(1)
+        self.assertEqual(offset(unstable), OFFSET_INVALID)
+        producer.commit_transaction(60)
+        self.assertEqual(offset(stable), 1)
+        send(2)
+        self.assertEqual(offset(unstable), 1)
+        # librdkafka repeats the request while the response is UNSTABLE_OFFSET_COMMIT.
+        with self.assertRaises(KafkaException):
+            offset(stable, 2)
+        producer.abort_transaction(60)
+        self.assertEqual(offset(stable), 1)
+        send(3)
+        self.producer()
+        self.assertEqual(offset(stable), 1)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,8 @@ import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Materialized;
 
 /**
- * Sums SERVERS STATE_DIRECTORY: adds the numbers of each key of the topic `numbers`, and publishes every sum to `sums`.
+ * Sums SERVERS STATE_DIRECTORY [GUARANTEE [NAME=VALUE]...]: adds the numbers of each key of the topic `numbers`,
+ * and publishes every sum to `sums`.
  *
  * The value "delete" deletes a sum. The changelog is the topic `sums-store-changelog`.
  */
@@ -24,10 +25,15 @@ public class Sums {
             "application.id", "sums",
             "bootstrap.servers", arguments[0],
             "state.dir", arguments[1],
+            "processing.guarantee", arguments.length > 2 ? arguments[2] : "at_least_once",
             "default.value.serde", Serdes.StringSerde.class,
             "statestore.cache.max.bytes", 0,
             "commit.interval.ms", 500,
             "session.timeout.ms", 10000));
+        for (int at = 3; at < arguments.length; at++) {
+            var setting = arguments[at].split("=", 2);
+            settings.put(setting[0], setting[1]);
+        }
         new KafkaStreams(builder.build(), settings).start();
     }
 
