@@ -70,7 +70,7 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
     )
     .await;
     drop((body.memory, work));
-    Ok(response::json(StatusCode::OK, &ack?))
+    Ok(respond(broker, &ack?))
 }
 
 /// `GET /v1/transactions`
@@ -98,5 +98,12 @@ pub(super) async fn list(broker: &BrokerClient) -> Result<Response, Problem> {
     }
     list.transactions.sort_by_key(|summary| std::cmp::Reverse(summary.age_ms));
     list.transactions.truncate(LISTED_MAX);
-    Ok(response::json(StatusCode::OK, &list))
+    Ok(respond(broker, &list))
+}
+
+/// The request has had many routes, so its path ends at this peer.
+fn respond(broker: &BrokerClient, body: &impl serde::Serialize) -> Response {
+    let (mut response, view) = (response::json(StatusCode::OK, body), broker.view());
+    response::set_path(&mut response, &[view.status.vertex], view.dimension);
+    response
 }

@@ -71,7 +71,7 @@ fn a_restore_elsewhere_and_a_copy_look_like_the_original() {
         |cluster, topic| serde_json::from_str::<Value>(&client(dir.path(), cluster, "show", topic)).unwrap();
     let (original, other) = (LocalCluster::up(3), LocalCluster::up(1));
     client(dir.path(), &original, "fill", "t");
-    let _ = original.hcube(&["publish", "t", "from hcube", "--key", "k", "--partition", "1"]).ok();
+    let _ = original.hcube(&["publish", "t", "from hcube", "--key", "n", "--partition", "1"]).ok();
     let expected = show(&original, "t");
     let lengths = [0, 1].map(|partition| expected["messages"][partition].as_array().unwrap().len());
     assert_eq!((lengths, expected["settings"].as_object().unwrap().len()), ([7, 11], 4), "{expected}");
