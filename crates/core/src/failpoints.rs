@@ -113,8 +113,6 @@ pub enum Failpoint {
     EndingNotResumed,
     /// A late outcome ends the next transaction of its ID.
     EndIgnoresSerial,
-    /// A participant without the transaction acknowledges its outcome without confirming that it still leads.
-    EndUnconfirmed,
     /// A batch can begin a transaction in a partition that already has its outcome.
     GrantSurvivesEnd,
     /// The producer of a transaction that has timed out is not fenced.
@@ -125,7 +123,7 @@ pub enum Failpoint {
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 56] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -179,7 +177,6 @@ impl Failpoint {
         Self::CompleteBeforeMarkers,
         Self::EndingNotResumed,
         Self::EndIgnoresSerial,
-        Self::EndUnconfirmed,
         Self::GrantSurvivesEnd,
         Self::TimeoutKeepsEpoch,
         Self::PreviousProducerForgotten,

@@ -74,7 +74,6 @@ impl InjectedBug {
                     | F::CompleteBeforeMarkers
                     | F::EndingNotResumed
                     | F::EndIgnoresSerial
-                    | F::EndUnconfirmed
                     | F::GrantSurvivesEnd
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten

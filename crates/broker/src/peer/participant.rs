@@ -275,9 +275,7 @@ impl Peer {
             return Ok(match pending.zip(replica.leadership.term) {
                 Some((index, term)) => LeaderStep::AwaitEntry { index, term, answer: Answer::Done },
                 // A later leader may have begun it.
-                None if call.confirmed || failpoints::is_enabled(Failpoint::EndUnconfirmed) => {
-                    LeaderStep::Answer(Answer::Done)
-                }
+                None if call.confirmed => LeaderStep::Answer(Answer::Done),
                 None => LeaderStep::Confirm,
             });
         };

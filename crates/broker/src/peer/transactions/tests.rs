@@ -2,7 +2,7 @@
 
 use hcube_core::ids::NodeId;
 
-use super::super::tests::{TestCluster, batch, publish};
+use super::super::tests::{TestCluster, batch, call, publish};
 use super::*;
 use crate::Event;
 use crate::request::{TopicRef, TransactionalPublish};
@@ -92,4 +92,18 @@ fn a_participant_aborts_a_transaction_that_its_coordinator_has_lost() {
         .serial;
     transact(&mut cluster, TransactionChange::Complete { serial }).unwrap();
     cluster.wait_until(|cluster| ends(cluster, &topic) == (0, 2));
+}
+
+/// A replaced leader lacks the transactions that its successor has begun.
+#[test]
+fn a_participant_without_the_transaction_confirms_its_leadership() {
+    let (cluster, topic) = with_open_transaction();
+    let (shard, leader) = cluster.slot_of(&topic);
+    let participant = Participant { partition: (topic.id, 0), slot: shard.slot().unwrap() };
+    let end = TransactionEnd { participant, id: id(), serial: Serial { term: 9, index: 9 }, commits: true };
+    let mut call = call(Request::EndTransaction(end));
+    for expected in [LeaderStep::Confirm, LeaderStep::Answer(Answer::Done)] {
+        assert_eq!(cluster.peers[&leader].leader_step(shard, &call), Ok(expected));
+        call.confirmed = true;
+    }
 }
