@@ -36,7 +36,8 @@ impl Turn {
     pub fn alone() -> Self {
         let mut running = lock();
         loop {
-            let has_paused = running.last_end.is_none_or(|end| end.elapsed() >= PAUSE);
+            // At the start, the others have not asked for their turns yet.
+            let has_paused = running.last_end.get_or_insert_with(Instant::now).elapsed() >= PAUSE;
             if running.shared == 0 && !running.is_alone && has_paused {
                 running.is_alone = true;
                 return Self { is_alone: true };

@@ -54,6 +54,7 @@ fn documented_helm_lines_work_and_definitions_outlive_the_release() {
     let acked = kept.publish("t", "kept", 5);
 
     // Helm has to start without existing definitions.
+    wait_for_garbage_collector(&namespace);
     delete("-f deploy/hcube.yaml", &["-f", &operator::repository("deploy/hcube.yaml")], || {
         wait_terminated(&kept);
     });
@@ -126,6 +127,13 @@ fn documented_helm_lines_work_and_definitions_outlive_the_release() {
     let _ = kept.wait_settled();
     assert_eq!(kept.uid(0), peer, "a peer was restarted");
     let _ = kept.check("t", 1, &acked, &[0]);
+}
+
+/// Kubernetes' garbage collector looks for new definitions every 30 s. If one is deleted before that, what its objects own may stay
+/// for ever. A deletion in the foreground ends only when the collector watches Hypercubes.
+fn wait_for_garbage_collector(namespace: &Namespace) {
+    namespace.apply(&[resource("probe", &json!({ "paused": true }))]);
+    let _ = namespace.kubectl(&["delete", "hypercube", "probe", "--cascade=foreground", "--timeout=100s"]).ok();
 }
 
 /// Waits until an operator owns a Hypercube.
