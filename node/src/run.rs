@@ -261,22 +261,28 @@ pub async fn run(
     let server = Server::start(Arc::clone(&node), http, client, admin).await?;
     let delay = tokio::select! {
         signal = signals.recv() => match signal {
-            ShutdownSignal::Terminate => shutdown_delay,
-            ShutdownSignal::Interrupt => Duration::ZERO,
+            ShutdownSignal::Terminate => Some(shutdown_delay),
+            ShutdownSignal::Interrupt => None,
         },
         () = end => {
             tracing::info!("shutting down");
-            Duration::ZERO
+            None
         }
     };
-    let close_at = Instant::now() + delay;
+    let close_at = delay.map(|delay| Instant::now() + delay);
     // Transfer leadership while clients are still served, so that publishes continue without a pause. From here on
     // the peer is not ready.
     node.hand_off().await;
     // The nodes of a Kubernetes cluster remove a pod from their load balancing at different times, and send new
     // connections until then. A peer that was removed from its hypercube could not serve them.
+    let clients_moved = async {
+        if let Some(close_at) = close_at {
+            sleep_until(close_at).await;
+            server.stop_accepting().await;
+        }
+    };
     tokio::select! {
-        () = sleep_until(close_at) => {}
+        () = clients_moved => {}
         () = interrupted(&mut signals) => {}
         () = removed(&node) => {}
     }

@@ -32,6 +32,8 @@ pub struct Server {
     client_address: SocketAddr,
     admin_address: SocketAddr,
     phases: watch::Sender<Phase>,
+    /// Each listener has a receiver while it expects requests.
+    in_use: watch::Sender<()>,
     tasks: JoinSet<()>,
 }
 
@@ -71,12 +73,13 @@ impl Server {
         }
         tasks.spawn(kafka_lag::update_metrics(Arc::clone(&service)));
         let app = Arc::new(AppState { service, hosts, tls });
+        let in_use = watch::Sender::new(());
         let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
-        tasks.spawn(client.run(router::client(Arc::clone(&app))));
+        tasks.spawn(client.run(router::client(Arc::clone(&app)), in_use.subscribe()));
         let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));
-        tasks.spawn(admin.run(router::admin(app)));
+        tasks.spawn(admin.run(router::admin(app), in_use.subscribe()));
         tracing::info!(client = %client_address, admin = %admin_address, "serving HTTP");
-        Ok(Self { client_address, admin_address, phases, tasks })
+        Ok(Self { client_address, admin_address, phases, in_use, tasks })
     }
 
     /// The address of the client port.
@@ -89,6 +92,13 @@ impl Server {
     #[must_use]
     pub fn admin_address(&self) -> SocketAddr {
         self.admin_address
+    }
+
+    /// Closes the listeners, and waits up to 1.5 s for the next request on connections that were just used. Its response asks the
+    /// client to close the connection. Requests are served until [`Server::shutdown`].
+    pub async fn stop_accepting(&self) {
+        phase::enter(&self.phases, Phase::NotAccepting);
+        self.in_use.closed().await;
     }
 
     /// Closes the listeners, waits for requests in flight until the shutdown timeout, and closes all connections.

@@ -6,12 +6,13 @@
     reason = "a test; clippy only excuses functions marked as such"
 )]
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
 use std::sync::mpsc::channel;
 
 use hcube_tests::history::value;
-use hcube_tests::{Events, HttpPublisher, LocalCluster, eventually, seconds};
+use hcube_tests::{Events, HttpPublisher, LocalCluster, eventually, program, raw, seconds};
+use rustix::process::Signal;
 
 /// Messages of the publisher `p` with these numbers.
 fn values(range: std::ops::Range<u64>) -> Vec<String> {
@@ -127,4 +128,29 @@ fn a_registered_publisher_gets_the_same_offset_for_a_retry_after_failover() {
     let got = cluster.read(target, "t", 1)[&0].iter().map(|stored| stored.value.clone()).collect::<Vec<_>>();
     assert_eq!(got, [values(0..6), vec![value("second", 0)]].concat());
     cluster.wait_replicas_equal("t", 1);
+}
+
+/// A peer that closed this connection would cut off a request that the client sends at the same moment.
+#[test]
+fn an_idle_connection_is_served_after_sigterm() {
+    let cluster = LocalCluster::up(3);
+    cluster.kill(2);
+    let mut start = program::command(&["local", "start", "2", "--dir"]);
+    start.arg(cluster.dir()).env("HCUBE_SHUTDOWN_DELAY_MS", "600000");
+    let _ = program::run(start).ok();
+    let request = b"GET /v1/topics HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    let mut pooled = raw::connect(cluster.base_port + 2);
+    pooled.write_all(request).unwrap();
+    // The first response is read together with the second one.
+    pooled.peek(&mut [0]).unwrap();
+
+    assert!(cluster.process(2).signal(Signal::TERM));
+    eventually("the peer is not ready", seconds(60), || {
+        (cluster.get(2, "/readyz").status == 503).then_some(())
+    });
+    std::thread::sleep(seconds(2));
+    pooled.write_all(request).unwrap();
+    let responses = String::from_utf8(raw::read_to_end(&mut pooled)).unwrap();
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
+    assert_eq!(responses.matches("connection: close").count(), 1, "{responses}");
 }

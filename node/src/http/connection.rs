@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use futures_util::FutureExt as _;
 use http::header::CONNECTION;
 use http::{HeaderName, HeaderValue, Request, StatusCode};
 use hyper::body::Incoming;
@@ -26,7 +27,7 @@ use super::response;
 use crate::service::admission::ClientConnection;
 use crate::service::connection::ConnectionState;
 use crate::service::error::overloaded;
-use crate::service::phase::Phase;
+use crate::service::phase::{IDLE_BEFORE_CLOSE, Phase};
 use crate::socket::{ReplayStream, WRITE_TIMEOUT};
 
 /// A connection is closed if it has no request for this long after the last one. A proxy must close first, because it would
@@ -35,9 +36,6 @@ use crate::socket::{ReplayStream, WRITE_TIMEOUT};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(620);
 /// [`IDLE_TIMEOUT`] for clients, some of which then close first.
 const KEEP_ALIVE: &str = "timeout=620";
-/// When clients are asked to move to another peer, a connection is closed once it has been idle for this long. Others end
-/// with their next response, so that no client loses a request that it sends at that moment.
-const LEAVING_IDLE: Duration = Duration::from_secs(1);
 /// A connection above the limit is closed after this time, even if the client has not read the `overloaded` response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes of a request's head at most. A cursor of 1,024 partitions fits several times.
@@ -116,10 +114,14 @@ async fn serve_http<S>(
     let ended = tokio::select! {
         // The first response already depends on the phase.
         biased;
-        () = must_end(state, phases) => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
+        // A request that has arrived is read first. Otherwise its connection would count as idle, and close without a response.
+        () = must_end(state, phases) => match serving.as_mut().now_or_never() {
+            Some(ended) => ended,
+            None => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
+        },
         ended = serving.as_mut() => ended,
     };
     if let Err(error) = ended {
@@ -138,7 +140,7 @@ async fn must_end(state: &ConnectionState, phases: &mut watch::Receiver<Phase>) 
         }
         tokio::select! {
             changed = phases.changed() => if changed.is_err() { return },
-            () = state.idle_for(LEAVING_IDLE), if phase == Phase::Leaving => return,
+            () = state.idle_for(IDLE_BEFORE_CLOSE), if phase == Phase::Leaving => return,
             () = state.left() => return,
         }
     }

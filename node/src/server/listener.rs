@@ -9,19 +9,23 @@ use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, unconstrained};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::serve_connection;
 use crate::http::{AppState, refuse};
 use crate::service::admission::{ClientConnection, Senders};
 use crate::service::connection::ConnectionState;
 use crate::service::limits::PortLimits;
-use crate::service::phase::{Phase, closed};
+use crate::service::phase::{IDLE_BEFORE_CLOSE, Phase, closed, not_accepting};
 
 /// At the connection limit, a connection that has been idle for this long is closed for a new one.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(2);
 /// Idle connections are listed at most this often, because that visits all connections.
 const LIST_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval of checking whether clients still use their connections, after the listener was closed.
+const USE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Connections that are taken from the queue of the system at most, before the listener is closed.
+const QUEUED_MAX: usize = 1024;
 
 pub(super) struct Listener {
     socket: TcpListener,
@@ -50,15 +54,16 @@ impl Listener {
         Self { socket, port, senders, limits, app, phases, states, idle, idle_since: None }
     }
 
-    /// Serves connections until the server shuts down, then waits until they have ended.
-    pub async fn run(mut self, router: Router) {
+    /// Serves connections until the server shuts down, then waits until they have ended. `in_use` is dropped once the
+    /// listener is closed and no further request is expected.
+    pub async fn run(mut self, router: Router, in_use: watch::Receiver<()>) {
         let mut connections = JoinSet::new();
         let mut phases = self.phases.clone();
         loop {
             let accepted = tokio::select! {
                 accepted = self.socket.accept() => accepted,
                 Some(_ended) = connections.join_next() => continue,
-                () = closed(&mut phases) => break,
+                () = not_accepting(&mut phases) => break,
             };
             match accepted {
                 Ok((stream, remote)) => {
@@ -72,7 +77,19 @@ impl Listener {
                 }
             }
         }
+        // The system would reset the connections that it has accepted already.
+        for _ in 0..QUEUED_MAX {
+            let Some(Ok((stream, remote))) = unconstrained(self.socket.accept()).now_or_never() else {
+                break;
+            };
+            self.accept(stream, remote.ip().to_canonical(), &mut connections, &router);
+        }
         drop(self.socket);
+        tokio::select! {
+            _unused = timeout(IDLE_BEFORE_CLOSE, none_expects_a_request(&self.states)) => {}
+            () = closed(&mut phases) => {}
+        }
+        drop(in_use);
         while connections.join_next().await.is_some() {}
     }
 
@@ -136,5 +153,16 @@ impl Listener {
             }
         }
         false
+    }
+}
+
+/// Waits until each connection has ended, has a request in flight, or has been idle for [`IDLE_BEFORE_CLOSE`].
+async fn none_expects_a_request(states: &[Weak<ConnectionState>]) {
+    let was_just_used = |state: Arc<ConnectionState>| {
+        let unused = state.unused();
+        !unused.is_zero() && unused < IDLE_BEFORE_CLOSE
+    };
+    while states.iter().filter_map(Weak::upgrade).any(was_just_used) {
+        sleep(USE_CHECK_INTERVAL).await;
     }
 }

@@ -27,7 +27,9 @@ pub(crate) fn check(service: &Service) -> Result<(), Problem> {
     match *service.phases.borrow() {
         Phase::Serving if service.readiness.caught_up.load(Ordering::Relaxed) => Ok(()),
         Phase::Serving => Err(not_ready("the peer has not caught up with its replicas yet")),
-        Phase::Leaving => Err(not_ready("this peer was drained or is shutting down; use another peer")),
+        Phase::Leaving | Phase::Stopping | Phase::NotAccepting => {
+            Err(not_ready("this peer was drained or is shutting down; use another peer"))
+        }
         Phase::Closing => Err(shutting_down()),
     }
 }
@@ -56,8 +58,8 @@ pub(crate) fn check_member(handle: &Handle) -> Result<(), Problem> {
     if handle.status().removed { Err(left_cluster()) } else { Ok(()) }
 }
 
-/// Sets the readiness when the peer has caught up. Begins [`Phase::Leaving`] when the peer was drained or begins to shut
-/// down. A Kubernetes Service then sends no new clients here. Requests that still arrive are served.
+/// Sets the readiness when the peer has caught up. Begins [`Phase::Leaving`] when the peer was drained, and
+/// [`Phase::Stopping`] when it shuts down. A Kubernetes Service then sends no new clients here. Requests that still arrive are served.
 pub(crate) async fn watch(service: Arc<Service>, phases: watch::Sender<Phase>) {
     let mut closing = service.phases.clone();
     let serve = async {
@@ -75,7 +77,7 @@ pub(crate) async fn watch(service: Arc<Service>, phases: watch::Sender<Phase>) {
         () = service.node.handing_off() => {}
         () = closed(&mut closing) => {}
     }
-    enter(&phases, Phase::Leaving);
+    enter(&phases, Phase::Stopping);
 }
 
 /// Whether every local replica has a leader and has applied its committed entries.

@@ -52,6 +52,20 @@ async fn a_peer_that_hands_over_is_not_ready_but_still_serves() {
     assert_eq!((late.status, must_move(&late)), (200, true), "{}", late.text());
 }
 
+#[tokio::test]
+async fn a_peer_with_closed_listeners_waits_for_the_next_request_of_a_pooled_client() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    let publish = async || send(cube.post(0, "/v1/topics/t/messages").body("x")).await;
+    let began = std::time::Instant::now();
+    assert!(!must_move(&publish().await));
+    cube.peers[0].server.stop_accepting().await;
+    assert!(began.elapsed().as_millis() >= 1500, "{:?}", began.elapsed());
+    // A new connection would be refused, so the client uses the open one.
+    let late = publish().await;
+    assert_eq!((late.status, must_move(&late)), (200, true), "{}", late.text());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pooled_clients_leave_a_drained_peer_before_it_refuses_them() {
     let cube = &TestHypercube::new(3).await;
