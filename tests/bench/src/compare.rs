@@ -57,9 +57,10 @@ pub fn compare(
         print_progress(&format!("{name}: {reason:#}"));
         results.fail(name, "all", reason);
     }
-    let held = tempfile::Builder::new().prefix("hcube-bench-").tempdir()?;
+    let parent = if options.in_memory { "/dev/shm".into() } else { std::env::temp_dir() };
+    let held = tempfile::Builder::new().prefix("hcube-bench-").tempdir_in(parent)?;
     ensure!(
-        rustix::fs::statfs(held.path())?.f_type != TMPFS,
+        options.in_memory || rustix::fs::statfs(held.path())?.f_type != TMPFS,
         "{} is in memory, where a sync costs nothing; set TMPDIR to a directory on a disk",
         held.path().display()
     );

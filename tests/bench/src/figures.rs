@@ -39,6 +39,7 @@ const fn less(name: &'static str, title: &'static str, unit: &'static str) -> Me
 /// For bytes written to disk by all servers, including the journal of the file system. Three replicas that write
 /// everything once have slightly more than 3.
 const PER_BYTE: &str = "per payload byte";
+const OF_A_CORE: &str = "% of a core";
 
 /// All metrics except those of W9, in the order of the report.
 pub const METRICS: &[Metric] = &[
@@ -89,6 +90,19 @@ pub const METRICS: &[Metric] = &[
     more("w11-many", "W11 Java, 100 topics", "msg/s"),
     less("w11-many-p99", "W11 Java, 100 topics, p99", "ms"),
     more("w12", "W12 200 Java consumers commit", "commits/s"),
+    less("w13-3-1", "W13 3 servers, busiest", OF_A_CORE),
+    less("w13-3-2", "W13 3 servers, 2nd", OF_A_CORE),
+    less("w13-3-3", "W13 3 servers, 3rd", OF_A_CORE),
+    less("w13-3-cpu", "W13 3 servers, CPU time of all", "ns/byte"),
+    less("w13-7-1", "W13 7 servers, busiest", OF_A_CORE),
+    less("w13-7-2", "W13 7 servers, 2nd", OF_A_CORE),
+    less("w13-7-3", "W13 7 servers, 3rd", OF_A_CORE),
+    less("w13-7-4", "W13 7 servers, 4th", OF_A_CORE),
+    less("w13-7-5", "W13 7 servers, 5th", OF_A_CORE),
+    less("w13-7-6", "W13 7 servers, 6th", OF_A_CORE),
+    less("w13-7-7", "W13 7 servers, 7th", OF_A_CORE),
+    less("w13-7-cpu", "W13 7 servers, CPU time of all", "ns/byte"),
+    more("w13-relief", "W13 busiest of 3 / busiest of 7", "times"),
     less("others-cpu", "CPU time used by others", "%"),
 ];
 

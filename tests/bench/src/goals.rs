@@ -97,10 +97,11 @@ pub fn judge(results: &Results) -> Vec<GoalResult> {
     });
     results_of_goals.extend(growth(results));
     results_of_goals.push(ordered(results));
+    results_of_goals.push(relief(results));
     results_of_goals
 }
 
-/// With Kafka's client, hcube should reach 1.5 times the throughput of Kafka, and half of its latency.
+/// With Kafka's client, hcube should reach 1.5 times the throughput of Kafka, and half of its latency and CPU time.
 fn same_client(results: &Results) -> Vec<GoalResult> {
     let median = |system: &str, metric: &str| results.spread(system, metric).map(|spread| spread.median);
     let goals = [
@@ -111,6 +112,7 @@ fn same_client(results: &Results) -> Vec<GoalResult> {
         ("w3-16k", 1.5),
         ("w4", 1.5),
         ("w2-p99", 0.5),
+        ("w13-3-cpu", 0.5),
     ];
     let result = |(metric, wanted): (&str, f64)| {
         let figures = median("hcube-kafka", metric).zip(median(KAFKA, metric));
@@ -120,6 +122,13 @@ fn same_client(results: &Results) -> Vec<GoalResult> {
         GoalResult { metric, against: Some(KAFKA.into()), wanted, measured, met }
     };
     goals.map(result).to_vec()
+}
+
+/// With one busy topic, the busiest of seven peers should need 1.8 times less CPU time than the busiest of three.
+fn relief(results: &Results) -> GoalResult {
+    let measured = results.spread("hcube-kafka", "w13-relief").map(|spread| spread.median);
+    let met = measured.map(|measured| measured >= 1.8);
+    GoalResult { metric: "w13-relief by Kafka's client".into(), against: None, wanted: 1.8, measured, met }
 }
 
 /// An ordered consumer group should reach 70 % of a plain consumer.

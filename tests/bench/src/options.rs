@@ -37,6 +37,9 @@ pub struct Options {
     /// Do not measure the limits of the machine
     #[arg(long)]
     pub no_machine: bool,
+    /// Keep the data of all servers in /dev/shm, so that no disk limits them
+    #[arg(long, conflicts_with = "update_docs")]
+    pub in_memory: bool,
     /// Path of the program hcube
     #[arg(long, env = "HCUBE_BIN", value_name = "FILE")]
     pub hcube: PathBuf,

@@ -15,11 +15,11 @@ use crate::scale::{Workload, WorkloadScale};
 use crate::system::{Launcher, Mode, System};
 use crate::warm_up;
 use crate::workloads::{
-    batched, concurrent, failover, growth, java, live, many_topics, memory, one_in_flight, read_back,
-    topic_with_publisher, work_queue,
+    batched, busy_topic, concurrent, failover, growth, java, live, many_topics, memory, one_in_flight,
+    read_back, topic_with_publisher, work_queue,
 };
 
-/// Number of servers in all workloads except W9.
+/// Number of servers at the start of all workloads except W9.
 const PEERS: u16 = 3;
 
 /// What to measure.
@@ -59,9 +59,19 @@ impl<L: Launcher> Contender for L {
 
     fn round<'a>(&'a self, plan: &'a RunPlan, results: &'a mut Results) -> Boxed<'a, ()> {
         Box::pin(async move {
-            if let Err(error) = round(self, plan, results).await {
+            if plan.workloads.iter().any(|workload| !matches!(workload, Workload::W9 | Workload::W13))
+                && let Err(error) = round(self, plan, results).await
+            {
                 print_progress(&format!("{}: {error:#}", self.name()));
                 results.fail(self.name(), "start", &error);
+            }
+            if plan.workloads.contains(&Workload::W13) && self.has_partitioned_topics() {
+                let mut figures = Vec::new();
+                if let Err(error) = busy_round(self, plan, &mut figures).await {
+                    print_progress(&format!("{}: W13: {error:#}", self.name()));
+                    results.fail(self.name(), "W13", &error);
+                }
+                figures.into_iter().for_each(|(metric, figure)| results.add(self.name(), metric, figure));
             }
         })
     }
@@ -112,7 +122,9 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
     }
     warm_up::run(launcher, &system).await.context("before the first workload")?;
     for &workload in &plan.workloads {
-        if launcher.unsupported(workload).is_some() || matches!(workload, Workload::W8 | Workload::W9) {
+        if launcher.unsupported(workload).is_some()
+            || matches!(workload, Workload::W8 | Workload::W9 | Workload::W13)
+        {
             continue;
         }
         let began = Instant::now();
@@ -149,6 +161,14 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
     Ok(())
 }
 
+/// W13 has servers of its own, because it adds some.
+async fn busy_round<L: Launcher>(launcher: &L, plan: &RunPlan, figures: &mut Vec<Figure>) -> Result<()> {
+    let place = folder(&plan.dir)?;
+    let mut system = launcher.launch(place.path(), PEERS).await?;
+    warm_up::run(launcher, &system).await.context("before the workload")?;
+    busy_topic::run(&mut system, &plan.scale, figures).await
+}
+
 async fn measure<S: System>(
     system: &S,
     workload: Workload,
@@ -167,7 +187,7 @@ async fn measure<S: System>(
         Workload::W10 => work_queue::run(system, scale).await,
         Workload::W11 => java::produce(system, scale, plan.kafka_jars.as_deref()).await,
         Workload::W12 => java::commit(system, scale, plan.kafka_jars.as_deref()).await,
-        Workload::W8 | Workload::W9 => bail!("{workload:?} is measured elsewhere"),
+        Workload::W8 | Workload::W9 | Workload::W13 => bail!("{workload:?} is measured elsewhere"),
     }
 }
 

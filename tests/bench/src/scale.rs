@@ -31,10 +31,12 @@ pub enum Workload {
     W11,
     /// 200 Java consumers commit after each message
     W12,
+    /// One topic with 14 partitions at a fixed rate: CPU time of each of three servers, and of seven
+    W13,
 }
 
 impl Workload {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::W1,
         Self::W2,
         Self::W3,
@@ -47,6 +49,7 @@ impl Workload {
         Self::W10,
         Self::W11,
         Self::W12,
+        Self::W13,
     ];
 }
 
@@ -71,6 +74,10 @@ pub struct WorkloadScale {
     pub peers: &'static [u16],
     /// Time limit for creating the topics of W9, in seconds.
     pub timeout_s: f64,
+    /// Topics that W13 measures one after the other.
+    pub busy_topics: usize,
+    /// Duration of the load on each of them, in seconds.
+    pub busy_s: f64,
 }
 
 impl WorkloadScale {
@@ -85,6 +92,8 @@ impl WorkloadScale {
         topics: &[1, 10, 100, 1000, 10_000],
         peers: &[3, 5, 8, 16],
         timeout_s: 180.0,
+        busy_topics: 5,
+        busy_s: 8.0,
     };
 
     /// For a run of a few minutes.
@@ -98,6 +107,8 @@ impl WorkloadScale {
         topics: &[1, 100, 1000],
         peers: &[3, 8],
         timeout_s: 30.0,
+        busy_topics: 3,
+        busy_s: 3.0,
     };
 
     #[must_use]

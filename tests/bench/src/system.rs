@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use bytes::Bytes;
 
 use crate::servers::Servers;
@@ -57,6 +57,11 @@ pub trait Launcher: Send + Sync {
         None
     }
 
+    /// Whether its systems have [`System::partitioned_topic`].
+    fn has_partitioned_topics(&self) -> bool {
+        false
+    }
+
     /// Starts servers with their data in `dir`. They may not be ready yet.
     fn launch(&self, dir: &Path, peers: u16) -> impl Future<Output = Result<Self::System>> + Send;
 }
@@ -101,6 +106,22 @@ pub trait System: Send + Sync + 'static {
     /// Whether there is [`GroupKind::Ordered`].
     fn has_ordered_groups(&self) -> bool {
         false
+    }
+
+    /// Creates a topic with several partitions unless it exists. The publisher takes a partition in place of a topic. The reader
+    /// receives everything published after this returns.
+    fn partitioned_topic(
+        &self,
+        _topic: &str,
+        _partitions: u16,
+    ) -> impl Future<Output = Result<(Self::Publisher, Self::Reader)>> + Send {
+        async { bail!("these clients use one partition only") }
+    }
+
+    /// Adds servers up to this number, and waits until they have their share of the data. Returns false if the system does not
+    /// move data by itself.
+    fn grow(&mut self, _servers: u16) -> impl Future<Output = Result<bool>> + Send {
+        async { Ok(false) }
     }
 
     /// Index of the server that leads a topic.

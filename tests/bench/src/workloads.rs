@@ -8,6 +8,7 @@ use crate::payload::{MESSAGE_BYTES, Payloads};
 use crate::system::{Mode, System};
 
 pub mod batched;
+pub mod busy_topic;
 pub mod concurrent;
 pub mod failover;
 pub mod growth;

@@ -26,6 +26,8 @@ impl HcubeClients for Librdkafka {
     type Reader = KafkaReader;
     type Worker = NoWorker;
 
+    const HAS_PARTITIONED_TOPICS: bool = true;
+
     fn settings(&self) -> Vec<(String, String)> {
         vec![("clients".into(), "as for Kafka".into())]
     }
@@ -46,6 +48,15 @@ impl HcubeClients for Librdkafka {
 
     async fn reader(&self, hypercube: &LocalHypercube, topic: &str, start: StartAt) -> Result<KafkaReader> {
         self.of(hypercube).reader(topic, start).await
+    }
+
+    async fn partitioned_topic(
+        &self,
+        hypercube: &LocalHypercube,
+        topic: &str,
+        partitions: u16,
+    ) -> Result<(KafkaPublisher, KafkaReader)> {
+        self.of(hypercube).partitioned_topic(topic, partitions).await
     }
 
     async fn worker(&self, _: &LocalHypercube, _topic: &str, _: GroupKind) -> Result<NoWorker> {

@@ -112,6 +112,10 @@ impl Launcher for Kafka {
             .then_some("work queues need share groups, which librdkafka does not support")
     }
 
+    fn has_partitioned_topics(&self) -> bool {
+        true
+    }
+
     async fn launch(&self, dir: &Path, peers: u16) -> Result<Running> {
         let count = usize::from(peers);
         let ports = free_ports(2 * count)?;
@@ -272,6 +276,10 @@ impl System for Running {
 
     async fn reader(&self, topic: &str, start: StartAt) -> Result<KafkaReader> {
         self.clients.reader(topic, start).await
+    }
+
+    async fn partitioned_topic(&self, topic: &str, partitions: u16) -> Result<(KafkaPublisher, KafkaReader)> {
+        self.clients.partitioned_topic(topic, partitions).await
     }
 
     async fn leader(&self, topic: &str) -> Result<usize> {

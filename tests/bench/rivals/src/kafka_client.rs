@@ -3,9 +3,11 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use hcube_compare::system::{Each, Mode, PublishClient, ReadClient, StartAt};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -82,17 +84,37 @@ impl KafkaClients {
             asked.client().fetch_metadata(topic.as_deref(), Duration::from_secs(20)).map(|_| ())
         })
         .await??;
-        Ok(KafkaPublisher { producer, topics: topics.to_vec() })
+        Ok(KafkaPublisher { producer, partitions: topics.iter().map(|topic| (topic.clone(), 0)).collect() })
     }
 
     pub async fn reader(&self, topic: &str, start: StartAt) -> Result<KafkaReader> {
+        self.reader_of(topic, 1, start).await
+    }
+
+    /// See [`hcube_compare::system::System::partitioned_topic`].
+    pub async fn partitioned_topic(&self, topic: &str, count: u16) -> Result<(KafkaPublisher, KafkaReader)> {
+        let admin: AdminClient<DefaultClientContext> = self.config().create()?;
+        let new = NewTopic::new(topic, count.into(), TopicReplication::Fixed(3));
+        match admin.create_topics([&new], &AdminOptions::new()).await?.pop() {
+            Some(Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists))) => {}
+            other => bail!("cannot create topic {topic}: {other:?}"),
+        }
+        let reader = self.reader_of(topic, count.into(), StartAt::Latest).await?;
+        let mut publisher = self.publisher(&[topic.to_owned()], Mode::Batched).await?;
+        publisher.partitions = (0..count.into()).map(|partition| (topic.to_owned(), partition)).collect();
+        Ok((publisher, reader))
+    }
+
+    async fn reader_of(&self, topic: &str, partitions: i32, start: StartAt) -> Result<KafkaReader> {
         let consumer = self.consumer()?;
         let topic = topic.to_owned();
         let consumer = tokio::task::spawn_blocking(move || {
-            let (_, end) = watermarks(&consumer, &topic)?;
-            let from = if start == StartAt::Earliest { Offset::Beginning } else { Offset::Offset(end) };
             let mut assigned = TopicPartitionList::new();
-            assigned.add_partition_offset(&topic, 0, from)?;
+            for partition in 0..partitions {
+                let (_, end) = watermarks(&consumer, &topic, partition)?;
+                let from = if start == StartAt::Earliest { Offset::Beginning } else { Offset::Offset(end) };
+                assigned.add_partition_offset(&topic, partition, from)?;
+            }
             consumer.assign(&assigned)?;
             anyhow::Ok(consumer)
         })
@@ -101,11 +123,11 @@ impl KafkaClients {
     }
 }
 
-/// The first and last offset of a topic, once it has a leader.
-fn watermarks(consumer: &BaseConsumer, topic: &str) -> Result<(i64, i64)> {
+/// The first and last offset of a partition, once it has a leader.
+fn watermarks(consumer: &BaseConsumer, topic: &str, partition: i32) -> Result<(i64, i64)> {
     let began = Instant::now();
     loop {
-        match consumer.fetch_watermarks(topic, 0, Duration::from_secs(10)) {
+        match consumer.fetch_watermarks(topic, partition, Duration::from_secs(10)) {
             Ok(found) => return Ok(found),
             Err(error) if began.elapsed() > TIMEOUT => return Err(error.into()),
             Err(_) => std::thread::sleep(Duration::from_millis(50)),
@@ -113,10 +135,10 @@ fn watermarks(consumer: &BaseConsumer, topic: &str) -> Result<(i64, i64)> {
     }
 }
 
-/// A producer with its topics.
+/// A producer with its topics and partitions.
 pub struct KafkaPublisher {
     producer: FutureProducer,
-    topics: Vec<String>,
+    partitions: Vec<(String, i32)>,
 }
 
 impl PublishClient for KafkaPublisher {
@@ -127,8 +149,9 @@ impl PublishClient for KafkaPublisher {
     }
 
     async fn enqueue(&self, topic: usize, payload: Bytes) -> Result<Self::Delivery> {
+        let (topic, partition) = &self.partitions[topic];
         loop {
-            let record = FutureRecord::<(), _>::to(&self.topics[topic]).partition(0).payload(&payload[..]);
+            let record = FutureRecord::<(), _>::to(topic).partition(*partition).payload(&payload[..]);
             match self.producer.send_result(record) {
                 Ok(delivery) => {
                     return Ok(Box::pin(async move {
@@ -145,7 +168,7 @@ impl PublishClient for KafkaPublisher {
     }
 }
 
-/// A consumer of one partition.
+/// A consumer of one topic.
 pub struct KafkaReader {
     consumer: BaseConsumer,
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::local::{LocalHypercube, LocalLauncher};
 use crate::scale::Workload;
@@ -15,6 +15,9 @@ pub trait HcubeClients: Clone + Send + Sync + 'static {
     type Publisher: PublishClient;
     type Reader: ReadClient;
     type Worker: WorkClient;
+
+    /// Whether there is [`HcubeClients::partitioned_topic`].
+    const HAS_PARTITIONED_TOPICS: bool = false;
 
     fn settings(&self) -> Vec<(String, String)>;
 
@@ -40,6 +43,15 @@ pub trait HcubeClients: Clone + Send + Sync + 'static {
         topic: &str,
         kind: GroupKind,
     ) -> impl Future<Output = Result<Self::Worker>> + Send;
+
+    fn partitioned_topic(
+        &self,
+        _hypercube: &LocalHypercube,
+        _topic: &str,
+        _partitions: u16,
+    ) -> impl Future<Output = Result<(Self::Publisher, Self::Reader)>> + Send {
+        async { bail!("these clients use one partition only") }
+    }
 }
 
 /// A column for hcube.
@@ -73,6 +85,10 @@ impl<C: HcubeClients> Launcher for Hcube<C> {
             return Some("TLS is measured for the rates of messages only");
         }
         self.clients.unsupported(workload)
+    }
+
+    fn has_partitioned_topics(&self) -> bool {
+        C::HAS_PARTITIONED_TOPICS
     }
 
     async fn launch(&self, dir: &Path, peers: u16) -> Result<HcubeSystem<C>> {
@@ -126,6 +142,14 @@ impl<C: HcubeClients> System for HcubeSystem<C> {
 
     fn has_ordered_groups(&self) -> bool {
         true
+    }
+
+    async fn partitioned_topic(&self, topic: &str, partitions: u16) -> Result<(C::Publisher, C::Reader)> {
+        self.clients.partitioned_topic(&self.hypercube, topic, partitions).await
+    }
+
+    async fn grow(&mut self, servers: u16) -> Result<bool> {
+        self.hypercube.grow(servers).await.map(|()| true)
     }
 
     async fn leader(&self, topic: &str) -> Result<usize> {

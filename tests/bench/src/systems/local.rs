@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -20,6 +20,12 @@ const PORTS: std::ops::Range<u16> = 12_000..32_000;
 const AT_ONCE: usize = 16;
 /// Time limit for the creation of a topic.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Peers that a hypercube may grow to. Their ports are free when it starts.
+const GROWN_PEERS_MAX: u16 = 7;
+/// After growing, no replica and no leader must have moved for this long.
+const STEADY: Duration = Duration::from_secs(5);
+/// Time limit for that.
+const GROWTH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How to start a hypercube.
 #[derive(Debug, Clone)]
@@ -40,6 +46,8 @@ pub struct LocalHypercube {
     pub tls_dir: Option<PathBuf>,
     /// For requests outside of measurements.
     pub client: Client,
+    launcher: LocalLauncher,
+    dir: PathBuf,
 }
 
 impl LocalLauncher {
@@ -61,13 +69,38 @@ impl LocalLauncher {
     }
 
     fn start_blocking(&self, dir: &Path, peers: u16) -> Result<LocalHypercube> {
-        let base_port = free_base_port(peers)?;
-        let mut command = Command::new(&self.program);
-        command.args(["local", "up", "--output", "json", "--peers", &peers.to_string()]);
-        command.args(["--base-port", &base_port.to_string(), "--dir"]).arg(dir);
+        let base_port = free_base_port(peers.max(GROWN_PEERS_MAX))?;
+        let mut command = self.local(dir, &["up", "--peers", &peers.to_string()]);
+        command.args(["--base-port", &base_port.to_string()]);
         if self.tls {
             command.arg("--tls");
         }
+        let started = Instant::now();
+        let output = self.run(command)?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        // Attach to the peers first, so that they are killed if some of them did not start.
+        let mut servers = Servers::default();
+        let mut endpoints = Vec::new();
+        attach(&output, &mut servers, &mut endpoints)?;
+        ensure!(output.status.success(), "hcube local up: {stderr}");
+        ensure!(servers.0.len() == usize::from(peers), "{} of {peers} peers run: {stderr}", servers.0.len());
+        let tls_dir = self.tls.then(|| dir.to_owned());
+        let client = connect(&endpoints, tls_dir.as_deref())?;
+        Ok(LocalHypercube {
+            servers,
+            started,
+            endpoints,
+            tls_dir,
+            client,
+            launcher: self.clone(),
+            dir: dir.to_owned(),
+        })
+    }
+
+    /// A command `hcube local ...` that prints JSON.
+    fn local(&self, dir: &Path, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.arg("local").args(arguments).args(["--output", "json", "--dir"]).arg(dir);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("HCUBE_") || name == "RUST_LOG" {
                 command.env_remove(name);
@@ -75,28 +108,25 @@ impl LocalLauncher {
         }
         // A process group of its own, so that Ctrl-C does not reach the command. It finishes, and its peers are known
         // and killed here.
-        command.process_group(0);
-        let started = Instant::now();
-        let output = command.stdin(Stdio::null()).output();
-        let output =
-            output.with_context(|| format!("cannot run {}; set HCUBE_BIN", self.program.display()))?;
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        // Attach to the peers first, so that they are killed if some of them did not start.
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        let mut servers = Servers::default();
-        let mut endpoints = Vec::new();
-        for peer in status["peers"].as_array().into_iter().flatten() {
-            if let Some(pid) = peer["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok()) {
-                servers.0.push(ServerProcess::of(pid)?);
-            }
-            endpoints.extend(peer["endpoint"].as_str().map(str::to_owned));
-        }
-        ensure!(output.status.success(), "hcube local up: {stderr}");
-        ensure!(servers.0.len() == usize::from(peers), "{} of {peers} peers run: {stderr}", servers.0.len());
-        let tls_dir = self.tls.then(|| dir.to_owned());
-        let client = connect(&endpoints, tls_dir.as_deref())?;
-        Ok(LocalHypercube { servers, started, endpoints, tls_dir, client })
+        command.process_group(0).stdin(Stdio::null());
+        command
     }
+
+    fn run(&self, mut command: Command) -> Result<Output> {
+        command.output().with_context(|| format!("cannot run {}; set HCUBE_BIN", self.program.display()))
+    }
+}
+
+/// Appends the peers of a printed status that the lists do not have yet.
+fn attach(printed: &Output, servers: &mut Servers, endpoints: &mut Vec<String>) -> Result<()> {
+    let status: Value = serde_json::from_slice(&printed.stdout).unwrap_or_default();
+    for peer in status["peers"].as_array().into_iter().flatten().skip(endpoints.len()) {
+        if let Some(pid) = peer["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok()) {
+            servers.0.push(ServerProcess::of(pid)?);
+        }
+        endpoints.extend(peer["endpoint"].as_str().map(str::to_owned));
+    }
+    Ok(())
 }
 
 impl LocalHypercube {
@@ -123,6 +153,36 @@ impl LocalHypercube {
                 ended??;
             }
         }
+        Ok(())
+    }
+
+    /// Adds peers up to this number, and waits until replicas and leaders have stopped moving.
+    pub async fn grow(&mut self, peers: u16) -> Result<()> {
+        // Blocks for the same reason as the start.
+        tokio::task::block_in_place(|| self.add_peers(usize::from(peers)))?;
+        let began = Instant::now();
+        let mut last = (Vec::new(), began);
+        while last.1.elapsed() < STEADY {
+            ensure!(
+                began.elapsed() < GROWTH_TIMEOUT,
+                "replicas or leaders still move after {GROWTH_TIMEOUT:?}"
+            );
+            let cluster = self.client.whole_cluster().await?;
+            if cluster.slots != last.0 || cluster.rebalance.moving + cluster.rebalance.waiting > 0 {
+                last = (cluster.slots, Instant::now());
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        Ok(())
+    }
+
+    fn add_peers(&mut self, peers: usize) -> Result<()> {
+        let count = peers.saturating_sub(self.endpoints.len()).to_string();
+        let added = self.launcher.run(self.launcher.local(&self.dir, &["add", "--count", &count]))?;
+        let status = self.launcher.run(self.launcher.local(&self.dir, &["status"]))?;
+        attach(&status, &mut self.servers, &mut self.endpoints)?;
+        let stderr = String::from_utf8_lossy(&added.stderr);
+        ensure!(added.status.success() && self.servers.0.len() == peers, "hcube local add: {stderr}");
         Ok(())
     }
 
