@@ -197,7 +197,7 @@ pub enum Command {
     },
     /// Inject faults and check that no message is lost, duplicated or reordered
     Verify(VerifyArgs),
-    /// Measure the latency and throughput of every API
+    /// Measure the latency and throughput of every API, or on Kubernetes those of a load from pods
     Bench(BenchArgs),
     /// Print a script that completes commands, topics, groups and peers in a shell
     ///

@@ -9,6 +9,7 @@ use kube::api::ListParams;
 
 use crate::args::{K8sCommand, KubeArgs};
 
+mod bench;
 mod choose;
 mod grant;
 mod plan;
@@ -16,6 +17,7 @@ mod port_forward;
 mod status;
 mod volume;
 
+pub use bench::run as bench;
 pub use port_forward::PortForward;
 use port_forward::access::{KubeAccess, explain};
 

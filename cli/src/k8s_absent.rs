@@ -3,6 +3,7 @@
 use anyhow::bail;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
+use hcube_verify::bench::BenchArgs;
 
 use crate::args::{K8sCommand, KubeArgs};
 
@@ -42,6 +43,10 @@ pub async fn connect(_args: &KubeArgs) -> anyhow::Result<PortForward> {
 }
 
 pub async fn run(_command: K8sCommand, args: &KubeArgs, _output: &Output) -> anyhow::Result<()> {
+    connect(args).await.map(drop)
+}
+
+pub async fn bench(_: &BenchArgs, args: &KubeArgs, _: &Connection, _: &Output) -> anyhow::Result<()> {
     connect(args).await.map(drop)
 }
 

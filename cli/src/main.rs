@@ -129,6 +129,12 @@ fn parse_args() -> (Cli, Target) {
             usage_error("this command does not support Kubernetes options")
         }
         command if command.is_local() => Target::Endpoints,
+        Command::Bench(args) if args.pods.is_some() => match sources.endpoint {
+            Some(ValueSource::CommandLine) => usage_error(
+                "--pods needs a Hypercube on Kubernetes; select it with --namespace and --hypercube instead of --endpoint",
+            ),
+            _ => Target::Kubernetes,
+        },
         Command::K8s(_) => {
             ArgSources { is_plugin: true, ..sources }.target().unwrap_or_else(|reason| usage_error(reason))
         }
@@ -158,7 +164,10 @@ async fn run(cli: Cli, target: Target, output: &Output) -> anyhow::Result<()> {
     // These two inject faults, and measure them.
     let reports_retries = !matches!(cli.command, Command::Verify(_) | Command::Bench(_));
     let connection = Connection { reports_retries, ..connection };
-    let result = run_command(cli.command, &connection, forward.as_ref(), output).await;
+    let result = match cli.command {
+        Command::Bench(args) if args.pods.is_some() => k8s::bench(&args, &kube, &connection, output).await,
+        command => run_command(command, &connection, forward.as_ref(), output).await,
+    };
     result.map_err(|error| match forward.as_ref().and_then(PortForward::last_error) {
         Some(cause) if exit::code_of(&error) == exit::UNREACHABLE => {
             error.context(format!("port-forward failed: {cause}"))

@@ -18,13 +18,16 @@ mod compaction;
 mod groups;
 mod http;
 mod kafka_groups;
+mod threads;
 mod transactions;
+mod zones;
 
 pub(crate) use self::auth::AuthMetrics;
 use self::groups::GroupMetrics;
 use self::http::HttpMetrics;
 pub(crate) use self::http::operation_label;
 use self::kafka_groups::KafkaGroupMetrics;
+pub(crate) use self::zones::CrossZoneBytes;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
@@ -81,6 +84,7 @@ pub struct Metrics {
     polls_shared: Counter,
     compaction: compaction::CompactionMetrics,
     transactions: transactions::TransactionMetrics,
+    pub(crate) threads: threads::ThreadMetrics,
     links_up: Gauge,
     members: Family<StateLabel, Gauge>,
     members_draining: Gauge,
@@ -92,6 +96,7 @@ pub struct Metrics {
     rebalancing_paused: Gauge,
     pub(crate) link_sent_bytes: Counter,
     pub(crate) link_received_bytes: Counter,
+    pub(crate) cross_zone_bytes: CrossZoneBytes,
     /// Raft frames dropped because the send queue was full.
     pub(crate) link_dropped_frames: Counter,
     /// Links refused or closed because of an error.
@@ -154,6 +159,7 @@ impl Metrics {
             polls_shared: Counter::default(),
             compaction: compaction::CompactionMetrics::default(),
             transactions: transactions::TransactionMetrics::default(),
+            threads: threads::ThreadMetrics::default(),
             links_up: Gauge::default(),
             members: Family::default(),
             members_draining: Gauge::default(),
@@ -165,6 +171,7 @@ impl Metrics {
             rebalancing_paused: Gauge::default(),
             link_sent_bytes: Counter::default(),
             link_received_bytes: Counter::default(),
+            cross_zone_bytes: CrossZoneBytes::default(),
             link_dropped_frames: Counter::default(),
             links_refused: Counter::default(),
             disk_full: Gauge::default(),
@@ -186,6 +193,7 @@ impl Metrics {
         r.register("wal_segments", "Segments of the write-ahead log, including preallocated ones", self.wal_segments.clone());
         r.register("wal_queue", "Writes waiting for the log thread", self.wal_queue.clone());
         r.register("core_queue", "Events waiting for the core thread", self.core_queue.clone());
+        self.threads.register(r);
         r.register("read_queue", "Disk reads waiting for a thread", self.read_queue.clone());
         r.register("maintenance_queue", "Flushes, received snapshots and file removals waiting for the maintenance thread", self.maintenance_queue.clone());
         r.register("groups", "Raft groups with a replica on this peer", self.shards.clone());
@@ -213,6 +221,7 @@ impl Metrics {
         r.register("rebalancing_paused", "1 while rebalancing is paused", self.rebalancing_paused.clone());
         r.register_with_unit("link_sent", "Bytes sent to other peers", Unit::Bytes, self.link_sent_bytes.clone());
         r.register_with_unit("link_received", "Bytes received from other peers", Unit::Bytes, self.link_received_bytes.clone());
+        self.cross_zone_bytes.register(r);
         r.register("link_dropped_frames", "Raft frames dropped because the send queue of a link was full", self.link_dropped_frames.clone());
         r.register("links_refused", "Links refused or closed because of an error", self.links_refused.clone());
         r.register("disk_full", "1 while publishes are refused because the disk is full", self.disk_full.clone());

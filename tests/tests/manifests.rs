@@ -67,6 +67,7 @@ fn metrics_of_peers() -> Vec<RegisteredMetric> {
     let files = [
         ("node/src/metrics.rs", "hcube"),
         ("node/src/metrics/compaction.rs", "hcube"),
+        ("node/src/metrics/threads.rs", "hcube"),
         ("node/src/metrics/transactions.rs", "hcube"),
         ("node/src/metrics/groups.rs", "hcube_group"),
         ("node/src/metrics/kafka_groups.rs", "hcube_kafka_group"),

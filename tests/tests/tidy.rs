@@ -47,6 +47,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-client", 2),
     ("hcube-broker", 3),
     ("hcube-examples", 3),
+    ("hcube-load", 3),
     ("hcube-operator", 3),
     ("hcube-coordinator", 4),
     ("hcube-storage", 4),

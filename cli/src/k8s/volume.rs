@@ -66,7 +66,8 @@ pub fn print_kafka(names: &ObjectNames, library: KafkaLibrary, output: &Output) 
     output.write(format!("# Needs {requirement}\n{lines}").as_bytes())
 }
 
-fn pod(names: &ObjectNames) -> Value {
+/// The volume and its mount, as a part of a pod.
+pub fn pod(names: &ObjectNames) -> Value {
     let token = json!({
         "path": "token",
         "audience": names.audience(),

@@ -16,12 +16,15 @@ use hcube_local::ports;
 mod args;
 mod concurrent;
 mod machine;
+pub mod pods;
 mod report;
 mod sequential;
+mod threads;
 
 pub use args::BenchArgs;
 use machine::MachineBaseline;
 use report::BenchReport;
+use threads::ThreadMeter;
 
 /// Runs the command, with `--peers` on a new local hypercube.
 pub async fn run(args: BenchArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
@@ -81,7 +84,8 @@ async fn measure(
     };
     let mut rows = sequential::rows(&run, args.requests, output).await?;
     if args.clients > 0 {
-        rows.extend(concurrent::rows(&run, args.clients, args.messages, output).await?);
+        let meter = ThreadMeter::connect(&run.client, &cluster, output).await;
+        rows.extend(concurrent::rows(&run, args, &meter, output).await?);
     }
     Ok(BenchReport {
         version: env!("CARGO_PKG_VERSION"),

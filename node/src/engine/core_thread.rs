@@ -25,6 +25,7 @@ use super::readers::ReadJob;
 use crate::inbox::{ClientRequest, CoreInput, CoreReceiver};
 use crate::links::Links;
 use crate::metrics::{Metrics, Queue};
+use crate::record_watch::WaitingWatches;
 
 /// Maximum number of inputs per turn. A larger batch would delay the actions of its first inputs.
 const BATCH_MAX: usize = 64;
@@ -68,6 +69,7 @@ pub(super) struct Core {
     internal_events: VecDeque<Event>,
     outputs: Outputs,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
+    watches: WaitingWatches,
     /// Replies of this turn. They are sent together at its end, because the first one may wake another thread.
     replies_due: Vec<(RequestId, Reply)>,
     /// Likewise for the coordinator.
@@ -77,6 +79,8 @@ pub(super) struct Core {
     status_updated: Instant,
     /// An event has occurred since.
     status_is_stale: bool,
+    /// The next status update does not wait for its interval.
+    status_is_urgent: bool,
     meta: watch::Sender<Arc<Meta>>,
     /// The last status had a large clock offset.
     clock_is_off: bool,
@@ -105,11 +109,13 @@ impl Core {
             internal_events: VecDeque::new(),
             outputs,
             replies: BTreeMap::new(),
+            watches: WaitingWatches::default(),
             replies_due: Vec::new(),
             coordinator_due: Vec::new(),
             status,
             status_updated,
             status_is_stale: true,
+            status_is_urgent: false,
             meta,
             clock_is_off: false,
             slots_are_ahead: false,
@@ -119,7 +125,14 @@ impl Core {
     /// Runs until [`CoreInput::Stop`]. Pending requests then end with an unknown outcome.
     async fn run(mut self) {
         let mut timer = DeadlineTimer::new();
-        while self.run_once(&mut timer).await {}
+        // The runtime also counts the links and publish streams on this thread.
+        let runtime = tokio::runtime::Handle::current().metrics();
+        let mut counted = Duration::ZERO;
+        while self.run_once(&mut timer).await {
+            let busy = runtime.worker_total_busy_duration(0);
+            self.outputs.metrics.threads.core.inc_by(busy.saturating_sub(counted).as_secs_f64());
+            counted = busy;
+        }
         // Queued after all writes, so that they complete before the log thread ends.
         self.outputs.log_job(LogJob::Stop);
     }
@@ -193,6 +206,8 @@ impl Core {
                 self.replies.insert(id, reply);
                 self.handle_event(Event::Request { id, request, timeout_ms, connection });
             }
+            CoreInput::Watch { id, request, reply } => self.watches.begin(&self.peer, id, request, reply),
+            CoreInput::EndWatch(id) => self.watches.end(id),
             CoreInput::Invitation { incarnation, reply } => {
                 // The receiver may be gone if the connection has just closed.
                 let _gone = reply.send(self.peer.invitation(incarnation));
@@ -204,6 +219,8 @@ impl Core {
 
     fn handle_event(&mut self, event: Event) {
         self.status_is_stale = true;
+        // Kafka's clients ask for another leader as soon as they lose one, and then not for a second.
+        self.status_is_urgent |= matches!(event, Event::LinkDown(_));
         self.peer.handle_event(self.clock.now(), event);
     }
 
@@ -234,6 +251,7 @@ impl Core {
                 let _gone = sender.send(reply);
             }
         }
+        self.watches.wake(&mut self.peer);
     }
 
     fn execute(&mut self, action: Action) {
@@ -263,7 +281,8 @@ impl Core {
     }
 
     fn publish_status(&mut self, now: Instant) {
-        if !self.status_is_stale || now < self.status_updated + STATUS_EVERY {
+        let is_urgent = std::mem::take(&mut self.status_is_urgent);
+        if !self.status_is_stale || (!is_urgent && now < self.status_updated + STATUS_EVERY) {
             return;
         }
         let status = Arc::new(self.peer.status());

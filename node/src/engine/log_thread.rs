@@ -134,7 +134,9 @@ impl<D: Disk> LogThread<D> {
         self.request_allocation();
         let mut running = true;
         while running {
-            match self.jobs.recv_timeout(if self.idle { CHECK_INTERVAL } else { IDLE_AFTER }) {
+            let received = self.jobs.recv_timeout(if self.idle { CHECK_INTERVAL } else { IDLE_AFTER });
+            let began = Instant::now();
+            match received {
                 Ok(job) => running = self.handle_job(job),
                 Err(RecvTimeoutError::Timeout) => self.mark_idle(),
                 Err(RecvTimeoutError::Disconnected) => running = false,
@@ -147,6 +149,7 @@ impl<D: Disk> LogThread<D> {
             }
             self.write();
             self.check_disk();
+            self.metrics.threads.log.inc_by(began.elapsed().as_secs_f64());
         }
         self.mark_idle();
     }

@@ -4,6 +4,7 @@
 
 mod apply;
 mod authentication;
+mod bench;
 mod deletion;
 mod helm;
 mod invalid_resources;
@@ -22,3 +23,4 @@ mod scale;
 mod security;
 mod swapped_volumes;
 mod topics;
+mod zones;

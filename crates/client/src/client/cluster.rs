@@ -5,6 +5,7 @@ use std::time::Duration;
 use hcube_api::access::{AccessDecision, AccessQuery};
 use hcube_api::cluster::{Cluster, ClusterQuery, Health, MemberState, PartitionRoute, Plan, PlanQuery};
 use hcube_api::paths;
+use hcube_api::usage::DiskList;
 use hcube_core::topic::Name;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -84,6 +85,14 @@ impl Client {
         self.execute(&ApiRequest::get(format!("{}{separator}{query}", paths::PLAN))).await?.json()
     }
 
+    /// Returns the load of the peers and of the busiest partitions, and the last moves that it has caused.
+    ///
+    /// # Errors
+    /// `not-found` from older versions; see [`Error`].
+    pub async fn load(&self) -> Result<hcube_api::load::ClusterLoad, Error> {
+        self.execute(&ApiRequest::get(paths::LOAD)).await?.json()
+    }
+
     /// Returns whether this client may do something with a topic, and the rule that decides it. Administrators can also
     /// check the rights of other identities.
     ///
@@ -107,6 +116,14 @@ impl Client {
     /// `not-ready`, `damaged`; see [`Error`].
     pub async fn ready(&self) -> Result<Health, Error> {
         self.execute(&ApiRequest::get(paths::READY)).await?.json()
+    }
+
+    /// Returns the disks of the peers. Below feature level 3, only that of the responding peer.
+    ///
+    /// # Errors
+    /// `not-found` from peers of earlier versions; see [`Error`].
+    pub async fn disks(&self) -> Result<DiskList, Error> {
+        self.execute(&ApiRequest::get(paths::DISKS)).await?.json()
     }
 
     /// Returns the metrics of a peer in the Prometheus text format.

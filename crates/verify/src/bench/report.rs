@@ -1,49 +1,27 @@
 //! Benchmark results as text and JSON.
 
-use std::time::Duration;
-
 use hcube_cli_common::output::{Output, Table, grouped};
-use hdrhistogram::Histogram;
+use hcube_load::clients::BenchResult;
+use hcube_load::latencies::Latencies;
 use serde::Serialize;
 
 use super::machine::MachineBaseline;
+use super::threads::BusyThread;
 
-/// Maximum recorded latency in microseconds: ten minutes.
-const LATENCY_US_MAX: u64 = 600_000_000;
 /// Width of the longest histogram bar.
 const BAR: u64 = 40;
 
-/// Latencies of one kind of request.
-#[derive(Debug, Clone)]
-pub struct Latencies(Histogram<u64>);
-
-impl Latencies {
-    pub fn new() -> Self {
-        Self(Histogram::new_with_max(LATENCY_US_MAX, 3).expect("valid histogram bounds"))
-    }
-
-    pub fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
-    }
-
-    pub fn add(&mut self, other: &Self) {
-        self.0.add(&other.0).expect("both have the same bounds");
-    }
-
-    /// Counts per power of two of microseconds.
-    fn buckets(&self) -> Vec<Bucket> {
-        let mut buckets = Vec::new();
-        for value in self.0.iter_recorded() {
-            let below_us = value.value_iterated_to().max(1).checked_next_power_of_two().unwrap_or(u64::MAX);
-            match buckets.last_mut() {
-                Some(Bucket { below_us: last, count }) if *last == below_us => {
-                    *count += value.count_at_value()
-                }
-                _ => buckets.push(Bucket { below_us, count: value.count_at_value() }),
-            }
+/// Counts per power of two of microseconds.
+fn buckets(latencies: &Latencies) -> Vec<Bucket> {
+    let mut buckets: Vec<Bucket> = Vec::new();
+    for (us, count) in latencies.counts() {
+        let below_us = us.max(1).checked_next_power_of_two().unwrap_or(u64::MAX);
+        match buckets.last_mut() {
+            Some(last) if last.below_us == below_us => last.count += count,
+            _ => buckets.push(Bucket { below_us, count }),
         }
-        buckets
     }
+    buckets
 }
 
 /// One histogram bucket.
@@ -60,7 +38,7 @@ pub struct BenchRow {
     /// API name, as in the seed system if it had this API.
     pub api: &'static str,
     /// Number of concurrent clients.
-    pub clients: u16,
+    pub clients: u32,
     /// Number of messages, or of requests without messages.
     pub count: u64,
     pub per_s: f64,
@@ -74,23 +52,31 @@ pub struct BenchRow {
     /// Requests per second of the seed system, which kept everything in memory and never synced.
     pub seed_per_s: Option<u32>,
     histogram: Vec<Bucket>,
+    /// The threads of the peers during a concurrent load, the busiest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    threads: Vec<BusyThread>,
 }
 
 impl BenchRow {
-    pub fn new(api: &'static str, clients: u16, count: u64, took: Duration, latencies: &Latencies) -> Self {
-        let at = |quantile| latencies.0.value_at_quantile(quantile);
+    pub fn new(api: &'static str, clients: u32, result: &BenchResult) -> Self {
+        let at = |quantile| result.latencies.quantile_us(quantile);
         Self {
             api,
             clients,
-            count,
-            per_s: count as f64 / took.as_secs_f64().max(1e-9),
+            count: result.messages,
+            per_s: result.messages as f64 / result.elapsed.as_secs_f64().max(1e-9),
             p50_us: at(0.5),
             p99_us: at(0.99),
             p999_us: at(0.999),
-            max_us: latencies.0.max(),
+            max_us: at(1.0),
             seed_per_s: None,
-            histogram: latencies.buckets(),
+            histogram: buckets(&result.latencies),
+            threads: Vec::new(),
         }
+    }
+
+    pub fn with_threads(self, threads: Vec<BusyThread>) -> Self {
+        Self { threads, ..self }
     }
 
     /// Adds the rate of the seed system.
@@ -125,11 +111,7 @@ impl BenchReport {
         output.line(self.introduction().as_bytes())?;
         output.line(b"")?;
         output.table(&self.table())?;
-        for row in self.rows.iter().filter(|row| row.api.starts_with("publish")) {
-            output.line(b"")?;
-            output.line(draw(row).as_bytes())?;
-        }
-        Ok(())
+        print_details(&self.rows, output)
     }
 
     fn introduction(&self) -> String {
@@ -185,6 +167,72 @@ impl BenchReport {
     }
 }
 
+/// Results of a run with pods.
+#[derive(Debug, Serialize)]
+pub struct PodsReport {
+    pub version: &'static str,
+    pub pods: u16,
+    pub peers: u16,
+    /// Replicas of every message.
+    pub replication: u8,
+    pub partitions: u16,
+    /// Bytes of a message value.
+    pub message_bytes: u32,
+    pub rows: Vec<BenchRow>,
+}
+
+impl PodsReport {
+    pub fn print(&self, output: &Output) -> anyhow::Result<()> {
+        if output.is_json() {
+            return output.json(self);
+        }
+        let Self { version, pods, peers, replication, partitions, message_bytes, rows } = self;
+        let introduction = format!(
+            "{pods} pods, {peers} peers, {replication} replicas, {partitions} partitions, {message_bytes} bytes per message, \
+             hcube {version}\n"
+        );
+        output.line(introduction.as_bytes())?;
+        let mut table = Table::new(["api", "clients", "messages", "per s", "MB/s", "p50", "p99", "p99.9"]);
+        for row in rows {
+            table.row([
+                row.api.to_owned(),
+                row.clients.to_string(),
+                grouped(row.count),
+                grouped(rounded(row.per_s)),
+                format!("{:.1}", row.per_s * f64::from(*message_bytes) / 1e6),
+                milliseconds(row.p50_us),
+                milliseconds(row.p99_us),
+                milliseconds(row.p999_us),
+            ]);
+        }
+        output.table(&table)?;
+        print_details(rows, output)
+    }
+}
+
+/// Prints the busiest threads, and the histograms of publishes.
+fn print_details(rows: &[BenchRow], output: &Output) -> anyhow::Result<()> {
+    let measured: Vec<&BenchRow> = rows.iter().filter(|row| !row.threads.is_empty()).collect();
+    if !measured.is_empty() {
+        // A log thread is busy long before its limit, so it would hide the core thread.
+        let mut table = Table::new(["api", "busiest core thread", "busiest log thread"]);
+        for row in measured {
+            let busiest = |thread: &str| match row.threads.iter().find(|one| one.thread == thread) {
+                Some(one) => format!("{:.0}% on peer {}", 100.0 * one.busy, one.peer),
+                None => "-".to_owned(),
+            };
+            table.row([row.api.to_owned(), busiest("core"), busiest("log")]);
+        }
+        output.line(b"")?;
+        output.table(&table)?;
+    }
+    for row in rows.iter().filter(|row| row.api.starts_with("publish")) {
+        output.line(b"")?;
+        output.line(draw(row).as_bytes())?;
+    }
+    Ok(())
+}
+
 fn draw(row: &BenchRow) -> String {
     let mut text = format!("{}, {} clients: latency", row.api, row.clients);
     let most = row.histogram.iter().map(|bucket| bucket.count).max().unwrap_or(1);
@@ -216,17 +264,20 @@ fn rounded(number: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use hcube_cli_common::output::Format;
     use hcube_cli_common::output::captured::Captured;
 
     use super::*;
 
     fn report() -> BenchReport {
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         for us in 1..=1000 {
             latencies.record(Duration::from_micros(us));
         }
-        let row = BenchRow::new("publish", 1, 1000, Duration::from_secs(2), &latencies).with_seed_rate(440);
+        let result = BenchResult { messages: 1000, elapsed: Duration::from_secs(2), latencies };
+        let row = BenchRow::new("publish", 1, &result).with_seed_rate(440);
         BenchReport {
             version: "0",
             optimized: true,
@@ -264,6 +315,42 @@ mod tests {
             "{row}"
         );
         assert!(text.contains("up to   0.512 ms"), "{text}");
+    }
+
+    #[test]
+    fn the_busiest_peer_is_named_for_each_thread() {
+        let thread = |peer: &str, thread: &str, busy| BusyThread {
+            peer: peer.parse().unwrap(),
+            thread: thread.into(),
+            busy,
+        };
+        let mut report = report();
+        report.rows[0].threads =
+            vec![thread("001", "log", 0.9), thread("110", "core", 0.4), thread("001", "core", 0.2)];
+        let captured = Captured::default();
+        report.print(&captured.output(Format::Table)).unwrap();
+        let text = captured.text();
+        assert!(
+            text.contains("40% on peer 110") && text.contains("90% on peer 001") && !text.contains("20%"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn results_of_pods_are_merged_without_loss() {
+        let of_pod = |latencies_ms: std::ops::Range<u64>, seconds| {
+            let mut result = BenchResult { elapsed: Duration::from_secs(seconds), ..BenchResult::default() };
+            for ms in latencies_ms {
+                result.latencies.record(Duration::from_millis(ms));
+                result.messages += 1;
+            }
+            result
+        };
+        let mut merged = BenchResult::default();
+        for result in [of_pod(0..990, 4), of_pod(990..1000, 5)] {
+            merged.merge(&serde_json::from_str(&serde_json::to_string(&result).unwrap()).unwrap());
+        }
+        assert_eq!(merged, of_pod(0..1000, 5));
     }
 
     #[test]

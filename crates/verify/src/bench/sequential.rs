@@ -7,9 +7,11 @@ use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::CreateTopic;
 use hcube_cli_common::output::Output;
 use hcube_core::record::BatchProducer;
+use hcube_load::clients::BenchResult;
+use hcube_load::latencies::Latencies;
 
 use super::BenchRun;
-use super::report::{BenchRow, Latencies};
+use super::report::BenchRow;
 
 /// Requests per second that the seed system reported, by its API names. It was in Python, in memory, without sync.
 /// There, `create_subscriber` came before `subscribe`. Here, creating a consumer group is one request for both.
@@ -110,7 +112,7 @@ impl Timer<'_> {
         mut request: impl AsyncFnMut(u32) -> Result<(), hcube_client::Error>,
     ) -> anyhow::Result<BenchRow> {
         self.progress.set_message(api);
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         let begun = Instant::now();
         for i in 0..self.requests {
             let sent = Instant::now();
@@ -118,7 +120,8 @@ impl Timer<'_> {
             latencies.record(sent.elapsed());
             self.progress.inc(1);
         }
-        let row = BenchRow::new(api, 1, u64::from(self.requests), begun.elapsed(), &latencies);
+        let result = BenchResult { messages: self.requests.into(), elapsed: begun.elapsed(), latencies };
+        let row = BenchRow::new(api, 1, &result);
         let seed = SEED.iter().find(|(name, _)| *name == api);
         Ok(seed.map_or(row.clone(), |(_, per_s)| row.with_seed_rate(*per_s)))
     }
