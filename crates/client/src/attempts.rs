@@ -77,11 +77,7 @@ impl<'d> Attempts<'d> {
     }
 
     fn exhausted(&self, last: Error) -> Error {
-        Error::RetriesExhausted {
-            after_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-            maybe_executed: self.maybe_executed,
-            last: Box::new(last),
-        }
+        last.exhausted(self.started.elapsed(), self.maybe_executed)
     }
 
     /// Returns the peer for the next attempt.
@@ -130,7 +126,8 @@ impl<'d> Attempts<'d> {
             Retry::IfIdempotent => !self.is_idempotent,
         };
         if is_final {
-            return Err(error);
+            let elapsed = self.started.elapsed();
+            return Err(if self.maybe_executed { error.after_unknown_outcome(elapsed) } else { error });
         }
         let pause = if others_left && error.is_peer_failure() {
             Duration::ZERO
@@ -278,6 +275,29 @@ mod tests {
         assert!(attempts.maybe_executed);
         attempts.is_idempotent = false;
         assert!(attempts.failed(&endpoint, unknown()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_final_error_keeps_the_unknown_outcome_of_an_earlier_attempt() {
+        let (directory, http) = (directory(), http());
+        let mut finals = [Code::UnknownTopic, Code::Forbidden, Code::Unauthorized, Code::Fenced]
+            .map(|code| Error::from(Problem::new(code, "refused")))
+            .to_vec();
+        finals.push(Error::Tls { endpoint: "https://b".into(), reason: "unknown CA".into() });
+        finals.push(Error::InvalidArgument("bad header".into()));
+        for last in finals {
+            for is_lost in [false, true] {
+                let mut attempts = Attempts::new(&directory, &http, Duration::from_secs(10));
+                let first = attempts.endpoint();
+                let lost = Error::Disconnected { endpoint: first.to_string(), reason: "reset".into() };
+                attempts.failed(&first, if is_lost { lost } else { refused(&first) }).await.unwrap();
+                let second = attempts.endpoint();
+                let error = attempts.failed(&second, last.clone()).await.unwrap_err();
+                assert_eq!(error.maybe_executed(), is_lost, "{error:?}");
+                assert_eq!((error.code(), error.is_retriable()), (last.code(), false));
+                assert_eq!(matches!(error, Error::Problem(_)), matches!(last, Error::Problem(_)));
+            }
+        }
     }
 
     #[tokio::test]

@@ -7,6 +7,10 @@ use hcube_api::{Code, Problem};
 
 mod tls;
 
+/// The client adds this member to a problem if an earlier attempt may have been executed. A new variant of [`Error`] would break
+/// programs that match on it.
+const MAYBE_EXECUTED: &str = "maybe_executed";
+
 /// Why a request failed.
 ///
 /// The type is cheap to clone, because all messages of a failed batch share one error.
@@ -55,7 +59,7 @@ pub enum Error {
         /// Description of the mismatch.
         reason: String,
     },
-    /// All attempts failed until the retry timeout.
+    /// All attempts failed until the retry timeout, or a retry could not be sent after an attempt that may have been executed.
     #[error("gave up after {:?} of retries; last error: {last}", Duration::from_millis(*after_ms))]
     RetriesExhausted {
         /// Time since the first attempt, in milliseconds.
@@ -94,15 +98,32 @@ impl Error {
         self.retry() != Retry::Never
     }
 
-    /// Whether the request may have been executed despite the error.
+    /// Whether the request may have been executed despite the error. This includes a refusal that follows an attempt with an unknown
+    /// outcome.
     #[must_use]
     pub fn maybe_executed(&self) -> bool {
         match self {
             Self::RetriesExhausted { maybe_executed, .. } => *maybe_executed,
             // The response was not an error response.
             Self::InvalidResponse { .. } => true,
+            Self::Problem(problem) if problem.extra.contains_key(MAYBE_EXECUTED) => true,
             other => other.retry() == Retry::IfIdempotent,
         }
+    }
+
+    /// Returns the error of a request whose earlier attempt may have been executed. The first attempt began `elapsed` ago.
+    pub(crate) fn after_unknown_outcome(self, elapsed: Duration) -> Self {
+        match self {
+            error if error.maybe_executed() => error,
+            Self::Problem(problem) => problem.with(MAYBE_EXECUTED, true).into(),
+            Self::RetriesExhausted { last, .. } => last.exhausted(elapsed, true),
+            unsent => unsent.exhausted(elapsed, true),
+        }
+    }
+
+    pub(crate) fn exhausted(self, elapsed: Duration, maybe_executed: bool) -> Self {
+        let after_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        Self::RetriesExhausted { after_ms, maybe_executed, last: Box::new(self) }
     }
 
     pub(crate) fn retry(&self) -> Retry {

@@ -8,6 +8,7 @@ use hcube_api::{Code, media, paths};
 use hcube_core::topic::Name;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
 
 use super::Client;
 use crate::error::Error;
@@ -96,10 +97,13 @@ impl Client {
     /// exist.
     pub(super) async fn delete(&self, path: String, missing: Code) -> Result<(), Error> {
         let request = ApiRequest::new(Method::DELETE, path).idempotent(false);
+        let started = Instant::now();
         match self.execute(&request).await {
             // The first request may have been executed.
             Err(error) if error.maybe_executed() => match self.execute(&request).await {
-                Err(error) if error.code() != Some(missing) => Err(error),
+                Err(error) if error.code() != Some(missing) => {
+                    Err(error.after_unknown_outcome(started.elapsed()))
+                }
                 _ => Ok(()),
             },
             result => result.map(drop),

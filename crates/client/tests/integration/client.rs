@@ -153,6 +153,27 @@ async fn publishes_with_unknown_outcome_are_retried_only_with_a_producer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_after_a_lost_response_has_an_unknown_outcome() {
+    let cluster = ProxiedHypercube::start(1, 1).await;
+    let client = cluster.client(&[0]);
+    let forbidden = || InjectedFault::Refuse(Problem::new(Code::Forbidden, "revoked"));
+    let lost = || InjectedFault::ExecuteThenRefuse(Problem::new(Code::Timeout, "late"));
+    let messages = [(topic(), record("a"))];
+    let publish = || client.publish_atomic(&messages, Some(("ada".parse().unwrap(), 1)));
+
+    cluster.inject_publish_fault(forbidden());
+    assert!(!publish().await.unwrap_err().maybe_executed());
+    cluster.shared.publish_faults.lock().unwrap().extend([lost(), forbidden()]);
+    let error = publish().await.unwrap_err();
+    assert!(matches!(&error, Error::Problem(problem) if problem.code == Code::Forbidden), "{error:?}");
+    assert!(error.maybe_executed());
+
+    cluster.shared.delete_faults.lock().unwrap().extend([lost(), forbidden()]);
+    let error = client.delete_topic(&topic()).await.unwrap_err();
+    assert!(error.maybe_executed() && error.code() == Some(Code::Forbidden), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_peer_is_replaced_after_the_request_timeout() {
     let cluster = ProxiedHypercube::start(2, 1).await;
     let client = cluster.builder(&[0, 1]).request_timeout(Duration::from_secs(2)).build().unwrap();

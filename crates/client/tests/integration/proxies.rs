@@ -51,6 +51,8 @@ pub struct Shared {
     pub pull_faults: Faults,
     /// For acknowledgements, and for pulls of groups that are no long polls.
     pub group_faults: Faults,
+    /// For deletions of anything but groups.
+    pub delete_faults: Faults,
     /// For the description of the hypercube, which has its members.
     pub cluster_faults: Faults,
     /// Outcomes in the requests of group consumers, in order.
@@ -123,6 +125,7 @@ impl ProxiedHypercube {
         for (vertex, peer) in (0..).zip(&mut peers.peers) {
             let proxy = Proxy::start(vertex, peer.server.client_address(), Arc::clone(&shared));
             peer.client_address = proxy.address;
+            peer.zone = format!("zone-{vertex}");
             proxies.push(proxy);
         }
         let peers = peers.bootstrapped().await;
@@ -287,7 +290,7 @@ async fn serve(
     request: Request,
 ) -> Result<Response, Box<dyn std::error::Error + Send + Sync>> {
     let path = request.uri().path().to_owned();
-    if path == paths::PUBLISH {
+    if path == paths::PUBLISH && request.headers().contains_key("upgrade") {
         return relay_stream(vertex, peer, Arc::clone(shared), request).await;
     }
     let (head, body) = request.into_parts();
@@ -295,7 +298,8 @@ async fn serve(
     let accept = head.headers.get("accept").and_then(|value| value.to_str().ok());
     let faults = match (path.contains("/groups/"), path.rsplit('/').next()) {
         (false, Some("cluster")) => Some(&shared.cluster_faults),
-        (false, Some("messages")) if head.method == "POST" => Some(&shared.publish_faults),
+        (false, Some("messages" | "publish")) if head.method == "POST" => Some(&shared.publish_faults),
+        (false, _) if head.method == "DELETE" => Some(&shared.delete_faults),
         (false, Some("messages")) if PullFormat::negotiate(accept) != Ok(PullFormat::Json) => {
             Some(&shared.pull_faults)
         }
