@@ -1,11 +1,13 @@
 //! Describes the hypercube: its peers as brokers, and where partitions are.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::iter::once;
 use std::sync::Arc;
 
 use hcube_api::Code;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Member, Topic};
+use hcube_core::placement::NodeStatus;
 use hcube_core::topic::{KAFKA_GROUPS, slot_of};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
@@ -64,6 +66,8 @@ struct Brokers<'c> {
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
     is_isolated: bool,
+    /// See [`crate::service::remote_leaders`].
+    reported_leaders: BTreeMap<ShardId, NodeId>,
 }
 
 impl<'c> Brokers<'c> {
@@ -77,7 +81,7 @@ impl<'c> Brokers<'c> {
             let states = MemberStates::new(&view);
             down.extend(view.meta.members.keys().filter(|node| states.is_up(**node) == Some(false)));
         }
-        Self { view, shared, down, is_isolated }
+        Self { view, shared, down, is_isolated, reported_leaders: BTreeMap::new() }
     }
 
     fn all(&self) -> Vec<Broker> {
@@ -95,16 +99,20 @@ impl<'c> Brokers<'c> {
         Some(if self.shared.is_some() { SHARED_ID } else { member.vertex.0.into() })
     }
 
-    /// The leader of a shard, or else a peer that is up and forwards requests to the next one.
+    /// The leader of a shard, or else a peer that is up and forwards requests to the next one. Clients leave a draining peer early.
     fn leader(&self, shard: ShardId) -> i32 {
-        let replicas =
-            self.view.meta.placement_of(shard).into_iter().flat_map(|placement| placement.replicas());
+        let ClusterView { status, meta, .. } = &self.view;
+        let local = status.shards.get(&shard).and_then(|local| local.leader);
+        let known = local.or(self.reported_leaders.get(&shard).copied()).or(self.view.leader(shard));
+        let replicas = meta.placement_of(shard).into_iter().flat_map(|placement| {
+            once(placement.leader).chain(placement.replicas().map(|replica| replica.node))
+        });
         // An isolated peer cannot forward anything.
-        let replicas = replicas.map(|replica| replica.node);
-        let replicas = replicas.filter(|node| !self.is_isolated || *node != self.view.status.node);
-        let candidates = self.view.leader(shard).into_iter().chain(replicas);
-        let mut up = candidates.chain([self.view.status.node]).filter(|node| !self.down.contains(node));
-        up.find_map(|node| self.id_of(node)).unwrap_or_default()
+        let replicas = replicas.filter(|node| !self.is_isolated || *node != status.node);
+        let up = known.into_iter().chain(replicas).filter(|node| !self.down.contains(node));
+        let members = up.filter_map(|node| meta.members.get(&node));
+        let first = members.min_by_key(|member| member.status == NodeStatus::Draining);
+        self.id_of(first.map_or(status.node, |member| member.node)).unwrap_or_default()
     }
 }
 
@@ -208,7 +216,14 @@ async fn transaction_coordinator(
 
 /// `topics` is `None` for all of them.
 pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData) -> MetadataResponseData {
-    let brokers = Brokers::new(&context);
+    let names_leaders =
+        context.shared_address.is_none() && request.topics.as_ref().is_none_or(|all| !all.is_empty());
+    let reported_leaders = if names_leaders {
+        context.service.remote_leaders.get(&context.broker).await
+    } else {
+        BTreeMap::new()
+    };
+    let brokers = Brokers { reported_leaders, ..Brokers::new(&context) };
     let mut topics: Vec<_> = match request.topics {
         Some(mut wanted) => {
             let mut seen = HashSet::new();

@@ -62,7 +62,7 @@ fn combine(own: &ClusterView, reports: &Reports) -> ClusterView {
     ClusterView { status: Arc::new(status), is_whole: true, ..own.clone() }
 }
 
-fn leaders(own: &ClusterView, reports: &Reports) -> BTreeMap<ShardId, NodeId> {
+pub(super) fn leaders(own: &ClusterView, reports: &Reports) -> BTreeMap<ShardId, NodeId> {
     let mut claims = BTreeMap::<ShardId, (u64, NodeId)>::new();
     for (node, slots) in reports {
         for slot in slots.iter().filter(|slot| slot.leads) {
