@@ -166,11 +166,14 @@ class FivePeers(unittest.TestCase):
         count = max(self.inputs, 1)
         self.wait(f"{reader.topic} has {count} messages", lambda: len(reader.outputs) >= count)
 
-    def inject(self, reader: Reader) -> None:
-        self.catch_up(reader)
+    def inject_faults(self) -> None:
         print(f"\n{time.strftime('%T')}: faults with SEED={SEED}")
         count = itertools.count()
         self.faults.inject(lambda: next(count) == ROUNDS * len(FAULTS))
+
+    def inject(self, reader: Reader) -> None:
+        self.catch_up(reader)
+        self.inject_faults()
         self.catch_up(reader)
 
     def outputs(self, reader: Reader) -> list[Output]:
@@ -266,6 +269,41 @@ class FivePeers(unittest.TestCase):
         self.catch_up(reader)
         sums = [(b"%d" % (number % KEYS), number // KEYS + 1) for number in range(self.inputs)]
         self.assert_once(((output.key, output.number) for output in self.outputs(reader)), sums)
+
+    def test_streams_passes_its_exactly_once_test(self) -> None:
+        self.create("data", "echo", "min", "sum", "repartition", "max", "cnt")
+
+        def command(name: str, mode: str) -> list[str]:
+            settings = {"bootstrap.servers": self.cube.servers, "processing.guarantee": "exactly_once_v2", "session.timeout.ms": 10_000}
+            file = self.cube.properties(name, {**settings, "state.dir": self.cube.directory / name})
+            return java("org.apache.kafka.streams.tests.StreamsEosTest", file, mode, jars="streams", options=JVM)
+
+        def count(topic: str) -> int:
+            return sum(1 for _ in self.cube.messages(topic))
+
+        def stop(*names: str) -> None:
+            for name in names:
+                process = self.clients.pop(name)
+                process.terminate()
+                process.wait(120)
+
+        self.start("driver", command("driver", "run"))
+        for name in ["first", "second"]:
+            self.start(name, command(name, "process-complex"))
+        self.wait("the first commit", lambda: count("cnt"))
+        self.inject_faults()
+        self.kill("first")
+        self.start("successor", command("successor", "process-complex"))
+        stop("driver")
+        # The verifier ignores the inputs after the committed offsets.
+        inputs = count("data")
+        self.wait(f"cnt has {inputs} messages", lambda: count("cnt") >= inputs)
+        stop("second", "successor")
+        self.assertIn("ALL-RECORDS-DELIVERED", run(command("verifier", "verify-complex")))
+        for name in ["first", "second", "successor"]:
+            # The program would have started Streams again.
+            self.assertNotIn("EOS-TEST-CLIENT-EXCEPTION", self.log(name))
+        print(f"{inputs} inputs")
 
     def flink(self, naming: str) -> None:
         self.create("numbers", "copies")
