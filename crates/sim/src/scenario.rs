@@ -2,6 +2,7 @@
 
 mod absence;
 mod compacted;
+mod single_topic;
 mod transactional;
 
 use bytes::Bytes;

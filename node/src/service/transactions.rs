@@ -167,7 +167,7 @@ impl BrokerClient {
         }
     }
 
-    /// Tells all peers that a topic will have holes, before its first transaction. The client must have the right to publish.
+    /// Announces to all peers that a topic will have holes, before its first transaction. The client must have the right to publish.
     ///
     /// # Errors
     /// Those of [`Self::update_topic`].

@@ -13,8 +13,8 @@ use hcube_core::record::{Batch, BatchProducer, RECORD_BYTES_MIN};
 use super::Peer;
 use super::call::Blocked;
 use super::calls::{Call, CallId};
-use super::errands::{Errand, GrantKey};
 use super::leader::LeaderStep;
+use super::transaction_calls::{GrantKey, TransactionCall};
 use crate::command::{PartitionId, SlotCommand};
 use crate::proposals::PublishDecision;
 use crate::request::{Answer, Error, Request, TransactionalPublish};
@@ -35,7 +35,7 @@ const GRANT_MS: u64 = 30_000;
 #[derive(Debug)]
 struct JoinGrant {
     producer: ProducerEpoch,
-    errand: u64,
+    join_call: u64,
     since_ms: u64,
     /// `None` until the coordinator has answered.
     serial: Option<Serial>,
@@ -222,23 +222,23 @@ impl Peer {
         } else {
             Request::QueryTransaction { id, query: TransactionQuery::Verify { producer, participant } }
         };
-        let errand = self.calls.new_id();
-        let grant = JoinGrant { producer, errand, since_ms: self.now.mono_ms, serial: None };
+        let join_call = self.calls.new_id();
+        let grant = JoinGrant { producer, join_call, since_ms: self.now.mono_ms, serial: None };
         self.participation.grants.insert(key.clone(), grant);
         self.park(call);
-        self.start_errand(shard, errand, Errand::Join(key, call), request);
+        self.start_transaction_call(shard, join_call, TransactionCall::Join(key, call), request);
     }
 
     /// Handles the response of a coordinator. A refusal only concerns the call that has asked, because others may be later.
     pub(super) fn joined(
         &mut self,
         key: &GrantKey,
-        errand: u64,
+        join_call: u64,
         call: CallId,
         result: Result<Answer, Error>,
     ) {
         let grants = &mut self.participation.grants;
-        let Some(grant) = grants.get_mut(key).filter(|grant| grant.errand == errand) else { return };
+        let Some(grant) = grants.get_mut(key).filter(|grant| grant.join_call == join_call) else { return };
         match result {
             Ok(Answer::Transaction(TransactionAnswer::Serial(serial))) => grant.serial = Some(serial),
             Err(error) if !error.is_transient() || error == Error::DiskFull => {
@@ -340,7 +340,7 @@ impl Peer {
                 Request::QueryTransaction { id: end.id.clone(), query: TransactionQuery::Serial },
                 self.calls.new_id(),
             );
-            self.start_errand(shard, number, Errand::Inquire(end), request);
+            self.start_transaction_call(shard, number, TransactionCall::Inquire(end), request);
         }
     }
 
@@ -349,7 +349,12 @@ impl Peer {
         if matches!(result, Ok(Answer::Transaction(answer)) if *answer != TransactionAnswer::Serial(end.serial))
         {
             let number = self.calls.new_id();
-            self.start_errand(shard, number, Errand::Abandon, Request::EndTransaction(end));
+            self.start_transaction_call(
+                shard,
+                number,
+                TransactionCall::Abandon,
+                Request::EndTransaction(end),
+            );
         }
     }
 }

@@ -11,8 +11,8 @@ use hcube_core::ids::ShardId;
 use super::Peer;
 use super::call::Blocked;
 use super::calls::CallId;
-use super::errands::Errand;
 use super::leader::LeaderStep;
+use super::transaction_calls::TransactionCall;
 use crate::command::SlotCommand;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{TransactionalIdState, TransactionalIds};
@@ -32,7 +32,7 @@ pub(super) type TransactionKey = (ShardId, TransactionalId);
 
 /// What the leader knows about a transaction, beside its replicated state.
 #[derive(Debug)]
-pub(super) struct Driven {
+pub(super) struct TransactionProgress {
     serial: Serial,
     /// When its time is up: on the monotonic clock, and since 1970.
     expires_ms: (u64, u64),
@@ -53,7 +53,7 @@ struct OutcomeDelivery {
     failed: Vec<Participant>,
 }
 
-impl Driven {
+impl TransactionProgress {
     fn is_completing(&self) -> bool {
         self.delivery.is_some() && self.has_proposed
     }
@@ -79,7 +79,10 @@ impl Peer {
         let ids = self.transactional_ids(shard)?;
         let is_ending = || {
             ids.get(id).is_some_and(TransactionalIdState::is_ending)
-                && !self.driven.get(&(shard, id.clone())).is_some_and(Driven::is_completing)
+                && !self
+                    .transaction_progress
+                    .get(&(shard, id.clone()))
+                    .is_some_and(TransactionProgress::is_completing)
         };
         match change {
             TransactionChange::Join { .. } if is_ending() => return Err(Blocked::Park),
@@ -141,7 +144,7 @@ impl Peer {
     pub(super) fn transaction_applied(&mut self, shard: ShardId, command: &TransactionCommand) {
         match command {
             _ if !self.is_ready_leader(shard) => {}
-            TransactionCommand::Change { id, .. } => self.drive(&(shard, id.clone())),
+            TransactionCommand::Change { id, .. } => self.advance_transaction(&(shard, id.clone())),
             // An end waits for the records that are being held.
             _ => self.retry_parked(Some(shard)),
         }
@@ -155,31 +158,31 @@ impl Peer {
                 && !(state.is_ending() && failpoints::is_enabled(Failpoint::EndingNotResumed))
         });
         for key in active.map(|(id, _)| (shard, id.clone())).collect::<Vec<_>>() {
-            self.drive(&key);
+            self.advance_transaction(&key);
         }
     }
 
     /// Follows the replicated state of a transaction, and takes its next step.
-    fn drive(&mut self, key: &TransactionKey) {
+    fn advance_transaction(&mut self, key: &TransactionKey) {
         let (shard, id) = key;
         let state = self.slots.get(shard).and_then(|replica| replica.slot.transactional_ids().get(id));
         let Some((state, transaction)) = state.and_then(|state| Some((state, state.transaction.as_ref()?)))
         else {
-            let waiting = self.driven.remove(key).map(|driven| driven.waiting);
+            let waiting = self.transaction_progress.remove(key).map(|progress| progress.waiting);
             return self.answer_waiting(waiting.unwrap_or_default());
         };
         let timeout_ms = u64::from(state.timeout_ms);
-        let driven = self.driven.entry(key.clone()).or_insert_with(|| Driven {
+        let progress = self.transaction_progress.entry(key.clone()).or_insert_with(|| TransactionProgress {
             serial: transaction.serial,
             expires_ms: (self.now.mono_ms + timeout_ms, transaction.began_ms + timeout_ms + CLOCK_MARGIN_MS),
             delivery: None,
             has_proposed: false,
             waiting: Vec::new(),
         });
-        if let (Some(commits), None) = (transaction.commits, &driven.delivery) {
+        if let (Some(commits), None) = (transaction.commits, &progress.delivery) {
             let unsent = transaction.participants.iter().copied().collect();
-            driven.delivery = Some(OutcomeDelivery { commits, unsent, in_flight: 0, failed: Vec::new() });
-            driven.has_proposed = false;
+            progress.delivery = Some(OutcomeDelivery { commits, unsent, in_flight: 0, failed: Vec::new() });
+            progress.has_proposed = false;
         }
         self.deliver_outcome(key);
     }
@@ -187,8 +190,8 @@ impl Peer {
     fn deliver_outcome(&mut self, key: &TransactionKey) {
         let (shard, id) = key;
         loop {
-            let Some(Driven { serial, delivery: Some(delivery), has_proposed: false, .. }) =
-                self.driven.get_mut(key)
+            let Some(TransactionProgress { serial, delivery: Some(delivery), has_proposed: false, .. }) =
+                self.transaction_progress.get_mut(key)
             else {
                 return;
             };
@@ -204,14 +207,20 @@ impl Peer {
             delivery.in_flight += 1;
             let (end, number) =
                 (TransactionEnd { participant, id: id.clone(), serial, commits }, self.calls.new_id());
-            self.start_errand(*shard, number, Errand::Deliver(end.clone()), Request::EndTransaction(end));
+            self.start_transaction_call(
+                *shard,
+                number,
+                TransactionCall::Deliver(end.clone()),
+                Request::EndTransaction(end),
+            );
         }
     }
 
     pub(super) fn outcome_delivered(&mut self, shard: ShardId, end: TransactionEnd, is_delivered: bool) {
         let key = (shard, end.id);
-        let driven = self.driven.get_mut(&key).filter(|driven| driven.serial == end.serial);
-        let Some(delivery) = driven.and_then(|driven| driven.delivery.as_mut()) else { return };
+        let progress =
+            self.transaction_progress.get_mut(&key).filter(|progress| progress.serial == end.serial);
+        let Some(delivery) = progress.and_then(|progress| progress.delivery.as_mut()) else { return };
         delivery.in_flight -= 1;
         if is_delivered {
             self.deliver_outcome(&key);
@@ -225,9 +234,9 @@ impl Peer {
         let (shard, id) = key;
         let has_proposed =
             self.propose_command(*shard, &self.change_command(*shard, id, change), None).is_ok();
-        let Some(driven) = self.driven.get_mut(key) else { return };
-        driven.has_proposed = has_proposed;
-        let waiting = take(&mut driven.waiting);
+        let Some(progress) = self.transaction_progress.get_mut(key) else { return };
+        progress.has_proposed = has_proposed;
+        let waiting = take(&mut progress.waiting);
         self.answer_waiting(waiting);
         // The next transaction may follow in the log.
         self.retry_parked(Some(*shard));
@@ -244,11 +253,13 @@ impl Peer {
         let Some(Request::Transact { id, .. }) = self.calls.get(call).map(|call| &call.request) else {
             return Some(result);
         };
-        let driven = self.driven.get_mut(&(shard, id.clone()));
-        let Some(driven) = driven.filter(|driven| driven.delivery.is_some() && !driven.has_proposed) else {
+        let progress = self.transaction_progress.get_mut(&(shard, id.clone()));
+        let Some(progress) =
+            progress.filter(|progress| progress.delivery.is_some() && !progress.has_proposed)
+        else {
             return Some(result);
         };
-        driven.waiting.push((call, answer.clone(), self.now.mono_ms + MARKERS_WAIT_MS));
+        progress.waiting.push((call, answer.clone(), self.now.mono_ms + MARKERS_WAIT_MS));
         None
     }
 
@@ -259,25 +270,25 @@ impl Peer {
     /// Aborts the transactions whose time is up, and repeats failed deliveries.
     pub(super) fn tick_transactions(&mut self) {
         let now_ms = self.now.mono_ms;
-        let is_due = |(shard, _): &TransactionKey, driven: &Driven| {
+        let is_due = |(shard, _): &TransactionKey, progress: &TransactionProgress| {
             let by_clocks =
-                self.clocks.retention_ms.get(shard).is_some_and(|now_ms| *now_ms >= driven.expires_ms.1);
-            let is_due = driven.delivery.is_some() || now_ms >= driven.expires_ms.0 || by_clocks;
-            (is_due && !driven.has_proposed) || !self.slots.contains_key(shard)
+                self.clocks.retention_ms.get(shard).is_some_and(|now_ms| *now_ms >= progress.expires_ms.1);
+            let is_due = progress.delivery.is_some() || now_ms >= progress.expires_ms.0 || by_clocks;
+            (is_due && !progress.has_proposed) || !self.slots.contains_key(shard)
         };
-        let due = self.driven.iter().filter(|(key, driven)| is_due(key, driven));
+        let due = self.transaction_progress.iter().filter(|(key, progress)| is_due(key, progress));
         for key in due.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             if !self.is_ready_leader(key.0) {
                 self.drop_transaction_work(key.0);
             }
-            let Some(driven) = self.driven.get_mut(&key) else { continue };
-            let Some(delivery) = &mut driven.delivery else {
-                let (serial, fresh) = (driven.serial, ProducerEpoch::first(self.rng.next_u64()));
+            let Some(progress) = self.transaction_progress.get_mut(&key) else { continue };
+            let Some(delivery) = &mut progress.delivery else {
+                let (serial, fresh) = (progress.serial, ProducerEpoch::first(self.rng.next_u64()));
                 self.end_phase(&key, TransactionChange::Expire { serial, fresh });
                 continue;
             };
             delivery.unsent.append(&mut delivery.failed);
-            let late = driven.waiting.extract_if(.., |(_, _, until_ms)| *until_ms <= now_ms).collect();
+            let late = progress.waiting.extract_if(.., |(_, _, until_ms)| *until_ms <= now_ms).collect();
             self.answer_waiting(late);
             self.deliver_outcome(&key);
         }
@@ -286,7 +297,7 @@ impl Peer {
     /// Proposes to remove the IDs that have not been used for long.
     pub(super) fn forget_idle_ids(&mut self) {
         for (shard, now_ms) in self.clocks.retention_ms.clone() {
-            let ids = self.transactional_ids(shard).ok();
+            let ids = self.transactional_ids(shard).ok().filter(|_| self.is_time_settled(shard));
             if let Some(before_ms) = ids.and_then(|ids| ids.idle_before_ms(now_ms, self.id_bytes_max())) {
                 // If the proposal is dropped, the next run repeats it.
                 let command = SlotCommand::Transaction(TransactionCommand::ForgetIdle { before_ms });

@@ -272,7 +272,7 @@ impl SimTransactor {
                 Answer::Transaction(TransactionAnswer::Producer(next)),
                 Some(transaction),
             ) => {
-                transaction.told = Some(commits);
+                transaction.reported = Some(commits);
                 if self.is_modern {
                     self.set_producer(next);
                 }
@@ -297,7 +297,7 @@ impl SimTransactor {
                 self.is_fenced = true;
             }
             ProducerStep::End { commits: true } if is_alone && self.is_modern => {
-                context.ledger.transactions[self.transaction].told = Some(false);
+                context.ledger.transactions[self.transaction].reported = Some(false);
             }
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! A transaction has one outcome, the one that its producer was told. Readers see all of its records after a commit, and none otherwise.
+//! A transaction has one outcome, the one that was acknowledged. Readers see all of its records after a commit, and none otherwise.
 //!
 //! The decisions in the coordinators' state are the truth. The value of each record is the number of its transaction.
 
@@ -24,8 +24,8 @@ pub(crate) struct Attempted {
     pub serials: Option<BTreeSet<Serial>>,
     /// Whether its producer asked for the commit, and was not known to be fenced then.
     pub may_commit: bool,
-    /// The outcome that its producer was told.
-    pub told: Option<bool>,
+    /// The outcome that was reported to its producer.
+    pub reported: Option<bool>,
     /// The acknowledged records, by partition and offset.
     pub records: Vec<(u16, u64, Record)>,
     pub has_held: bool,
@@ -122,8 +122,8 @@ impl Ledger {
                 "{transaction:?} is committed"
             );
             check!(
-                "producers are told the outcome",
-                transaction.told.is_none_or(|told| told == is_committed),
+                "reported outcomes are true",
+                transaction.reported.is_none_or(|reported| reported == is_committed),
                 "{transaction:?} has the other one"
             );
         }

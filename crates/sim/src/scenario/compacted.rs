@@ -1,32 +1,28 @@
 //! The run of a compacted topic. Beside the usual faults, peers are away for longer than tombstones stay.
 
-use std::collections::BTreeMap;
-
-use hcube_broker::request::{StartPosition, TopicInfo, TopicRef};
+use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_broker::slot::PartitionState;
-use hcube_broker::{Answer, Error, Request, RequestId};
+use hcube_broker::{Answer, Error, Request};
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
-use hcube_core::ids::{NodeId, ShardId, TopicId};
+use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
-use hcube_core::topic::{Retention, slot_of};
+use hcube_core::topic::slot_of;
 
-use super::absence::{Absence, keep_away};
-use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
+use super::single_topic::{
+    ClientRequests, FaultPhase, SLOTS, cluster, create_topic, round_us, wait_for_reply,
+};
+use super::{HEALING_US, Scenario, restart_machines};
 use crate::admin::Administrator;
 use crate::clients::keyed::{HoleConsumer, KeyReader, KeyWriter, KeyedClient, KeyedContext};
 use crate::clients::{pull, send_until_ok};
 use crate::convergence::differences;
-use crate::faults;
-use crate::invariants::access::set_quotas;
 use crate::invariants::tables::{self, Records, TOMBSTONE_MS, TableHistory};
 use crate::invariants::{check, violated};
 use crate::report::CompactionReport;
 use crate::simulation::Simulation;
-use crate::streams::{once_in, pick};
+use crate::streams::pick;
 
 const PARTITIONS: u16 = 3;
-/// Two partitions share a slot.
-const SLOTS: u16 = 2;
 const TIMEOUT_MS: u32 = 700;
 
 /// Runs a scenario with a compacted topic.
@@ -36,7 +32,7 @@ const TIMEOUT_MS: u32 = 700;
 #[must_use]
 pub fn run_compacted(scenario: &Scenario) -> CompactionReport {
     let mut run = CompactedRun::new(scenario);
-    run.chaos(2 * scenario.chaos_ms);
+    run.chaos(scenario);
     run.heal();
     run.check()
 }
@@ -47,40 +43,22 @@ struct CompactedRun {
     topic: TopicRef,
     /// With their partitions.
     clients: Vec<(u16, KeyedClient)>,
-    /// The client of each request, and when it was sent.
-    requests: BTreeMap<RequestId, (usize, u64)>,
+    requests: ClientRequests,
     histories: Vec<TableHistory>,
-    absence: Option<Absence>,
 }
 
 impl CompactedRun {
     fn new(scenario: &Scenario) -> Self {
-        let mut sim = simulation(&Scenario { slots: SLOTS, ..scenario.clone() }, |setup| {
-            setup.meta.feature_level = crate::machine::NEW_LEVEL;
-            setup.config.retention_ticks = 3;
-            setup.config.compaction_step_bytes = 1 << 10;
-            setup.config.fetch_bytes = 2 << 10;
-        });
-        let topic = TopicRef { name: "table".parse().expect("valid"), id: TopicId(1), version: 2 };
-        let lag_ms = pick(&mut sim.streams.shape, &[100, 1_000, 4_000]).unwrap_or_default();
+        let mut sim = cluster(scenario, |config| config.retention_ticks = 3);
+        let lag_ms = pick(&mut sim.streams.shape, &["100", "1000", "4000"]).unwrap_or_default();
+        let tombstone_ms = TOMBSTONE_MS.to_string();
         let annotations = [
-            (CLEANUP_POLICY, "compact".to_owned()),
-            (COMPACTED, "true".to_owned()),
-            (LAG_MAX, lag_ms.to_string()),
-            (TOMBSTONE_RETENTION, TOMBSTONE_MS.to_string()),
+            (CLEANUP_POLICY, "compact"),
+            (COMPACTED, "true"),
+            (LAG_MAX, lag_ms),
+            (TOMBSTONE_RETENTION, &tombstone_ms),
         ];
-        let info = TopicInfo {
-            id: topic.id,
-            name: topic.name.clone(),
-            partitions: PARTITIONS,
-            retention: Retention::default(),
-            version: topic.version,
-            owner: String::new(),
-            groups: Vec::new(),
-        };
-        let annotations = annotations.map(|(name, value)| (name.to_owned(), value)).into();
-        send_until_ok(&mut sim, &Request::ChangeAccess(set_quotas()));
-        send_until_ok(&mut sim, &Request::PutTopic { topic: Box::new(info), is_new: true, annotations });
+        let topic = create_topic(&mut sim, "table", PARTITIONS, &annotations);
         let mut clients = Vec::new();
         for (number, order) in [GroupOrder::Partition, GroupOrder::None].into_iter().enumerate() {
             let settings =
@@ -103,9 +81,8 @@ impl CompactedRun {
             admin: Administrator::default(),
             topic,
             clients,
-            requests: BTreeMap::new(),
+            requests: ClientRequests::new(TIMEOUT_MS),
             histories,
-            absence: None,
         }
     }
 
@@ -128,12 +105,8 @@ impl CompactedRun {
 
     /// Sends a request for each idle client.
     fn send_all(&mut self, targets: &[usize], writes: bool) {
-        self.requests
-            .retain(|_, (_, sent_us)| *sent_us + 1_000 * u64::from(TIMEOUT_MS + 100) > self.sim.time_us);
-        for number in 0..self.clients.len() {
-            if self.requests.values().all(|(busy, _)| *busy != number) {
-                self.send(number, targets, writes);
-            }
+        for number in self.requests.idle_clients(self.clients.len(), self.sim.time_us) {
+            self.send(number, targets, writes);
         }
     }
 
@@ -142,8 +115,7 @@ impl CompactedRun {
         let Some((request, at)) = client.request(&mut context, writes).zip(pick(context.rng, targets)) else {
             return;
         };
-        let id = self.sim.send_request(at, request, TIMEOUT_MS);
-        self.requests.insert(id, (number, self.sim.time_us));
+        self.requests.send(&mut self.sim, number, at, request);
     }
 
     fn run_for(&mut self, us: u64) {
@@ -157,7 +129,7 @@ impl CompactedRun {
                 }
             }
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
-                match (self.requests.remove(&id), reply.result) {
+                match (self.requests.remove(id), reply.result) {
                     (Some((number, sent_us)), Ok(answer)) => {
                         let (client, mut context) = self.client(number);
                         client.handle_answer(&mut context, sent_us, answer);
@@ -173,21 +145,12 @@ impl CompactedRun {
         }
     }
 
-    fn chaos(&mut self, duration_ms: u64) {
-        let end = self.sim.time_us + 1_000 * duration_ms;
-        while self.sim.time_us < end {
-            let targets = known_machines(&self.sim);
-            if once_in(&mut self.sim.streams.admin, 40) {
-                self.admin.start_random_operation(&mut self.sim, std::slice::from_ref(&self.topic.name));
-            }
-            self.admin.run(&mut self.sim, &targets);
-            if once_in(&mut self.sim.streams.faults, 25) {
-                faults::inject(&mut self.sim, &mut self.admin);
-            }
-            keep_away(&mut self.sim, &mut self.absence, 5_000 * TOMBSTONE_MS);
+    fn chaos(&mut self, scenario: &Scenario) {
+        let mut phase = FaultPhase::new(&self.sim, scenario, 5_000 * TOMBSTONE_MS);
+        while let Some(targets) = phase.next_round(&mut self.sim, &mut self.admin, &self.topic) {
             self.send_all(&targets, true);
-            let pause = 10_000 + self.sim.streams.clients.below(100_000);
-            self.run_for(pause);
+            let us = round_us(&mut self.sim);
+            self.run_for(us);
         }
     }
 
@@ -302,9 +265,7 @@ impl CompactedRun {
         loop {
             let request = pull(&self.topic, partition, StartPosition::Offset(next), 0, Some(node));
             let id = self.sim.send_request(self.sim.machine_of_node(node)?, request, TIMEOUT_MS);
-            let until = self.sim.time_us + 1_000_000;
-            while !self.sim.replies.contains_key(&id) && self.sim.step(until) {}
-            let Ok(Answer::Pulled { batches, .. }) = self.sim.replies.remove(&id)?.result else {
+            let Ok(Answer::Pulled { batches, .. }) = wait_for_reply(&mut self.sim, id, 1_000_000)? else {
                 return None;
             };
             let (records, end) = tables::records(next, &batches);

@@ -2,23 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::request::{Pull, StartPosition, TopicInfo, TopicRef};
+use hcube_broker::request::{Pull, StartPosition, TopicRef};
 use hcube_broker::slot::SlotStateMachine;
 use hcube_broker::transaction::{Isolation, TransactionChange};
-use hcube_broker::{Answer, Error, Request, RequestId};
-use hcube_core::ids::{NodeId, ProducerId, ShardId, Slot, TopicId};
+use hcube_broker::{Answer, Error, Request};
+use hcube_core::ids::{NodeId, ProducerId, ShardId, Slot};
 use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::record::{Batch, BatchProducer, Record};
-use hcube_core::topic::{Retention, slot_of};
+use hcube_core::topic::slot_of;
 
-use super::absence::{Absence, keep_away};
-use super::{HEALING_US, Scenario, known_machines, restart_machines, simulation};
+use super::single_topic::{
+    ClientRequests, FaultPhase, SLOTS, cluster, create_topic, round_us, wait_for_reply,
+};
+use super::{HEALING_US, Scenario, known_machines, restart_machines};
 use crate::admin::Administrator;
-use crate::clients::send_until_ok;
 use crate::clients::transactional::{LedgerContext, SimTransactor, Starts};
 use crate::convergence::differences;
-use crate::faults;
-use crate::invariants::access::set_quotas;
 use crate::invariants::ledger::{Attempted, HELD_PARTITION, Ledger};
 use crate::invariants::tables::{self, Records};
 use crate::invariants::{check, violated};
@@ -26,7 +25,6 @@ use crate::report::TransactionReport;
 use crate::simulation::Simulation;
 use crate::streams::{once_in, pick};
 
-const SLOTS: u16 = 2;
 const ABORTED_MAX: usize = 6;
 const IDS: usize = 4;
 const TIMEOUT_MS: u32 = 1_500;
@@ -38,7 +36,7 @@ const TIMEOUT_MS: u32 = 1_500;
 #[must_use]
 pub fn run_transactional(scenario: &Scenario) -> TransactionReport {
     let mut run = TransactionalRun::new(scenario);
-    run.chaos(2 * scenario.chaos_ms);
+    run.chaos(scenario);
     run.heal();
     run.check()
 }
@@ -66,41 +64,23 @@ struct TransactionalRun {
     is_compacted: bool,
     clients: Vec<LedgerClient>,
     starts: [Starts; IDS],
-    /// The client of each request, and when it was sent.
-    requests: BTreeMap<RequestId, (usize, u64)>,
+    requests: ClientRequests,
     /// Copies of requests, by the time at which they arrive.
     delayed: BTreeMap<u64, Request>,
     ledger: Ledger,
-    absence: Option<Absence>,
     is_healing: bool,
 }
 
 impl TransactionalRun {
     fn new(scenario: &Scenario) -> Self {
-        let mut sim = simulation(&Scenario { slots: SLOTS, ..scenario.clone() }, |setup| {
-            setup.meta.feature_level = crate::machine::NEW_LEVEL;
-            setup.config.retention_ticks = 5;
-            setup.config.aborted_max = ABORTED_MAX;
-            setup.config.compaction_step_bytes = 1 << 10;
-            setup.config.fetch_bytes = 2 << 10;
+        let mut sim = cluster(scenario, |config| {
+            config.retention_ticks = 5;
+            config.aborted_max = ABORTED_MAX;
         });
-        let topic = TopicRef { name: "ledger".parse().expect("valid"), id: TopicId(1), version: 2 };
         let is_compacted = once_in(&mut sim.streams.shape, 2);
-        let annotations = [(CLEANUP_POLICY, "compact"), (COMPACTED, "true"), (LAG_MAX, "300")]
-            .into_iter()
-            .filter(|_| is_compacted);
-        let annotations = annotations.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let info = TopicInfo {
-            id: topic.id,
-            name: topic.name.clone(),
-            partitions: HELD_PARTITION + 1,
-            retention: Retention::default(),
-            version: topic.version,
-            owner: String::new(),
-            groups: Vec::new(),
-        };
-        send_until_ok(&mut sim, &Request::ChangeAccess(set_quotas()));
-        send_until_ok(&mut sim, &Request::PutTopic { topic: Box::new(info), is_new: true, annotations });
+        let compacted = [(CLEANUP_POLICY, "compact"), (COMPACTED, "true"), (LAG_MAX, "300")];
+        let annotations = if is_compacted { &compacted[..] } else { &[] };
+        let topic = create_topic(&mut sim, "ledger", HELD_PARTITION + 1, annotations);
         let mut clients: Vec<_> = (0..IDS)
             .map(|id| LedgerClient::Transactor(id, Box::new(SimTransactor::new(id, id % 2 == 0))))
             .collect();
@@ -121,10 +101,9 @@ impl TransactionalRun {
             is_compacted,
             clients,
             starts: Default::default(),
-            requests: BTreeMap::new(),
+            requests: ClientRequests::new(TIMEOUT_MS),
             delayed: BTreeMap::new(),
             ledger: Ledger::default(),
-            absence: None,
             is_healing: false,
         }
     }
@@ -142,11 +121,8 @@ impl TransactionalRun {
     /// Sends a request for each idle client, and the delayed ones that are due.
     fn send_all(&mut self, targets: &[usize]) {
         let now_us = self.sim.time_us;
-        self.requests.retain(|_, (_, sent_us)| *sent_us + 1_000 * u64::from(TIMEOUT_MS + 100) > now_us);
-        for number in 0..self.clients.len() {
-            if self.requests.values().all(|(busy, _)| *busy != number) {
-                self.send(number, targets);
-            }
+        for number in self.requests.idle_clients(self.clients.len(), now_us) {
+            self.send(number, targets);
         }
         for (_, request) in self.delayed.extract_if(..=now_us, |_, _| true) {
             if let Some(at) = pick(&mut self.sim.streams.clients, targets) {
@@ -207,8 +183,7 @@ impl TransactionalRun {
             let due_us = context.now_us + context.rng.below(1_000_000);
             self.delayed.insert(due_us, request.clone());
         }
-        let id = self.sim.send_request(at, request, TIMEOUT_MS);
-        self.requests.insert(id, (number, self.sim.time_us));
+        self.requests.send(&mut self.sim, number, at, request);
     }
 
     fn handle_result(&mut self, number: usize, result: Result<Answer, Error>) {
@@ -253,7 +228,7 @@ impl TransactionalRun {
         while self.sim.step(until) {
             Self::slots(&self.sim).for_each(|slot| self.ledger.observe_slot(slot));
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
-                match self.requests.remove(&id) {
+                match self.requests.remove(id) {
                     Some((number, _)) => self.handle_result(number, reply.result),
                     None => _ = self.admin.handle_result(&mut self.sim, id, reply.result),
                 }
@@ -261,22 +236,13 @@ impl TransactionalRun {
         }
     }
 
-    fn chaos(&mut self, duration_ms: u64) {
-        let end = self.sim.time_us + 1_000 * duration_ms;
-        while self.sim.time_us < end {
-            let targets = known_machines(&self.sim);
-            if once_in(&mut self.sim.streams.admin, 40) {
-                self.admin.start_random_operation(&mut self.sim, std::slice::from_ref(&self.topic.name));
-            }
-            self.admin.run(&mut self.sim, &targets);
-            if once_in(&mut self.sim.streams.faults, 25) {
-                faults::inject(&mut self.sim, &mut self.admin);
-            }
-            keep_away(&mut self.sim, &mut self.absence, 10_000_000);
+    fn chaos(&mut self, scenario: &Scenario) {
+        let mut phase = FaultPhase::new(&self.sim, scenario, 10_000_000);
+        while let Some(targets) = phase.next_round(&mut self.sim, &mut self.admin, &self.topic) {
             self.restart_producers();
             self.send_all(&targets);
-            let pause = 10_000 + self.sim.streams.clients.below(100_000);
-            self.run_for(pause);
+            let us = round_us(&mut self.sim);
+            self.run_for(us);
         }
     }
 
@@ -377,9 +343,7 @@ impl TransactionalRun {
             let at = self.sim.machine_of_node(node).expect("each replica runs");
             let request = Request::Pull(pull(&self.topic, partition, next, isolation, Some(node)));
             let id = self.sim.send_request(at, request, TIMEOUT_MS);
-            let until = self.sim.time_us + 2_000_000;
-            while !self.sim.replies.contains_key(&id) && self.sim.step(until) {}
-            match self.sim.replies.remove(&id).map(|reply| reply.result) {
+            match wait_for_reply(&mut self.sim, id, 2_000_000) {
                 Some(Ok(Answer::Pulled { batches, high_watermark, .. })) if batches.is_empty() => {
                     check!(
                         "readers reach the end",
@@ -418,5 +382,6 @@ fn pull(topic: &TopicRef, partition: u16, from: u64, isolation: Isolation, repli
         replica,
         leader: false,
         isolation,
+        may_lag: false,
     }
 }
