@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_broker::{Error, Event, PublishConnection, Reply, Request, RequestId, Status};
+use hcube_broker::{Error, Event, LocalRecords, PublishConnection, Reply, Request, RequestId, Status};
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::meta::Meta;
 use hcube_log::identity::MemberIdentity;
@@ -13,6 +13,7 @@ use tokio::sync::{oneshot, watch};
 use crate::core_runtime::CoreRuntime;
 use crate::inbox::{ClientRequest, CoreInput, CoreSender};
 use crate::metrics::Metrics;
+use crate::record_watch::WatchRequest;
 
 /// Limit of the client requests in flight. More are refused.
 const REQUESTS_MAX: usize = 10_000;
@@ -103,6 +104,31 @@ impl Handle {
         }
     }
 
+    /// Probes partitions, and waits until one of them has records or `stop` completes. Returns a result for each partition, or
+    /// none at all if the peer ends.
+    pub(crate) async fn watch(
+        &self,
+        request: WatchRequest,
+        stop: impl Future<Output = ()>,
+    ) -> Vec<LocalRecords> {
+        let id = RequestId(self.shared.next_request.fetch_add(1, Ordering::Relaxed));
+        let (reply, mut found) = oneshot::channel();
+        let waits = request.waits;
+        self.shared.inputs.send(CoreInput::Watch { id, request, reply });
+        if waits {
+            let mut open = OpenWatch { inputs: &self.shared.inputs, id: Some(id) };
+            tokio::select! {
+                biased;
+                found = &mut found => {
+                    open.id = None;
+                    return found.unwrap_or_default();
+                }
+                () = stop => {}
+            }
+        }
+        found.await.unwrap_or_default()
+    }
+
     fn refusal(&self, error: Error) -> Reply {
         Reply { result: Err(error), path: vec![self.shared.status.borrow().vertex] }
     }
@@ -168,6 +194,20 @@ fn transferable_shards(status: &Status) -> usize {
     let led = status.shards.iter().filter(|(_, shard)| shard.leader == Some(status.node));
     let placements = led.filter_map(|(shard, _)| status.meta.placement_of(*shard));
     placements.filter(|placement| placement.voting_nodes().any(|node| status.links.contains(&node))).count()
+}
+
+/// Ends a watch if it is dropped with an ID.
+struct OpenWatch<'h> {
+    inputs: &'h CoreSender,
+    id: Option<RequestId>,
+}
+
+impl Drop for OpenWatch<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.id.take() {
+            self.inputs.send(CoreInput::EndWatch(id));
+        }
+    }
 }
 
 /// Counts a request in flight. Cancels it if dropped without a reply.

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use hcube_broker::start::Invitation;
-use hcube_broker::{Event, Frame, PublishConnection, Reply, Request, RequestId};
+use hcube_broker::{Event, Frame, LocalRecords, PublishConnection, Reply, Request, RequestId};
 use hcube_core::ids::{Incarnation, NodeId};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::metrics::{Metrics, Queue};
+use crate::record_watch::WatchRequest;
 
 #[derive(Debug)]
 pub(crate) enum CoreInput {
@@ -25,6 +26,14 @@ pub(crate) enum CoreInput {
     },
     /// A request of a client of this peer.
     Request(ClientRequest),
+    /// Begins a watch, see [`crate::record_watch`].
+    Watch {
+        id: RequestId,
+        request: WatchRequest,
+        reply: oneshot::Sender<Vec<LocalRecords>>,
+    },
+    /// Ends the wait of a watch.
+    EndWatch(RequestId),
     /// Creates the invitation for an unbound disk that has connected.
     Invitation {
         incarnation: Incarnation,

@@ -24,6 +24,7 @@ mod metrics;
 mod node;
 mod own_addresses;
 mod port_tls;
+mod record_watch;
 pub mod run;
 pub mod server;
 mod service;

@@ -18,6 +18,7 @@ pub(crate) mod groups;
 pub(crate) mod kafka_commits;
 pub(crate) mod kafka_groups;
 pub(crate) mod kafka_lag;
+pub(crate) mod kafka_reads;
 pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod member_status;
@@ -28,6 +29,7 @@ pub(crate) mod rates;
 pub(crate) mod read_cache;
 pub(crate) mod reader;
 pub(crate) mod ready;
+pub(crate) mod remote_leaders;
 pub(crate) mod shared_hosts;
 pub(crate) mod subscription;
 #[cfg(test)]
@@ -44,7 +46,7 @@ use std::sync::Arc;
 use hcube_api::messages::PublishLimits;
 use hcube_api::origin::WebOrigin;
 use hcube_core::meta::TypedSettings;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::Node;
 use crate::auth::IssuerConfig;
@@ -54,6 +56,7 @@ use caller::AccessControl;
 use clients::ClientRegistry;
 use feed::Feeds;
 use groups::availability::GroupRegistry;
+use kafka_reads::KafkaReads;
 use memory::MemoryBudget;
 use phase::Phase;
 use plan_cache::PlanCache;
@@ -189,10 +192,14 @@ pub(crate) struct Service {
     pub readiness: Readiness,
     pub plan_cache: PlanCache,
     pub whole_view: WholeViewCache,
+    pub remote_leaders: remote_leaders::RemoteLeaders,
     pub round_robin: RoundRobin,
     pub atomic_ids: atomic::IdPool,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
+    pub kafka_reads: KafkaReads,
+    /// One permit for each byte of Kafka's fetch sessions.
+    pub fetch_session_memory: Arc<Semaphore>,
     pub keys: keys::KeyIndexes,
     /// For messages that are parsed and stored.
     pub work_memory: MemoryBudget,
@@ -211,10 +218,13 @@ impl Service {
             readiness: Readiness::default(),
             plan_cache: PlanCache::default(),
             whole_view: WholeViewCache::default(),
+            remote_leaders: remote_leaders::RemoteLeaders::default(),
             round_robin: RoundRobin::default(),
             atomic_ids: atomic::IdPool::default(),
             feeds: Feeds::new(FOLLOWED_PARTITIONS_MAX, config.chunk_bytes_max),
             read_cache: ReadCache::default(),
+            kafka_reads: KafkaReads::new(config.chunk_bytes_max / 2),
+            fetch_session_memory: Arc::new(Semaphore::new(config.response_bytes_max / 8)),
             keys: keys::KeyIndexes::new(config.key_bytes_max),
             work_memory: MemoryBudget::for_requests(config.body_bytes_max),
             groups: GroupRegistry::default(),

@@ -26,6 +26,10 @@ mod harness;
 mod kafka;
 #[path = "http/kafka_connections.rs"]
 mod kafka_connections;
+#[path = "http/kafka_fetch.rs"]
+mod kafka_fetch;
+#[path = "http/kafka_leaders.rs"]
+mod kafka_leaders;
 #[path = "http/kafka_log.rs"]
 mod kafka_log;
 #[path = "http/kafka_records.rs"]
@@ -62,3 +66,5 @@ mod tokens;
 mod transactions;
 #[path = "http/usage.rs"]
 mod usage;
+#[path = "http/zones.rs"]
+mod zones;

@@ -33,7 +33,10 @@ use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 pub use command::PartitionId;
 pub use frame::Frame;
 pub use merge::MergePolicy;
-pub use peer::{CompactionCounts, OldestTransaction, Peer, Status, recovered_in_epoch};
+pub use peer::{
+    CompactionCounts, LocalRecords, OldestTransaction, Peer, ProbeMode, ReadBounds, Status,
+    recovered_in_epoch,
+};
 pub use request::{Answer, Error, Reply, Request};
 
 use compaction::{CompactionStep, StepResult};
@@ -69,6 +72,10 @@ pub struct Config {
     /// Bytes of publishes that a peer still accepts from leaders after its disk became full. The log must have more space
     /// than that, so that deletions, votes and metadata never wait behind a publish.
     pub full_disk_publish_bytes: u64,
+    /// Ticks between two measurements of the load. Six of them are a sample for [`hcube_core::load`].
+    pub load_ticks: u64,
+    /// No peer below this load is relieved of publishes.
+    pub busy_load: u64,
 }
 
 impl Default for Config {
@@ -85,6 +92,8 @@ impl Default for Config {
             aborted_max: 4_096,
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
+            load_ticks: 100,
+            busy_load: hcube_core::load::BUSY_LOAD,
         }
     }
 }

@@ -4,11 +4,12 @@
 //!
 //! - Requests: `call` and `calls` track them, `forward` routes them, `leader`, `publish`, `read` and `consumer_groups`
 //!   serve them, `coalesce` merges identical polls, `pipeline` keeps the order of publishes, `coordinator` passes on those
-//!   for Kafka's groups.
+//!   for Kafka's groups. `zones` keeps reads in their zone, and `freshness` decides which followers may serve them.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
 //!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them,
 //!   `compaction` removes those that a later one with the same key replaces.
-//! - Transactions: `transactions` coordinates them, `participant` adds batches and markers, `errands` has the requests between both.
+//! - Transactions: `transactions` coordinates them, `participant` adds batches and markers, `transaction_calls` has the requests between both.
+//! - `load` measures publishes, and moves slots away from peers that have too many.
 //! - `tick` runs all periodic work.
 
 mod addresses;
@@ -21,15 +22,17 @@ mod compaction;
 mod conf_step;
 mod consumer_groups;
 mod coordinator;
-mod errands;
 mod flush;
 mod force_recovery;
 mod forward;
+mod freshness;
 mod leader;
+mod load;
 mod membership;
 mod participant;
 mod partitions;
 mod pipeline;
+mod probe;
 mod publish;
 mod read;
 mod replica;
@@ -42,7 +45,9 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tick;
+mod transaction_calls;
 mod transactions;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,6 +74,7 @@ pub use force_recovery::recovered_in_epoch;
 use membership::MembershipState;
 pub use participant::OldestTransaction;
 use pipeline::Pipelines;
+pub use probe::{LocalRecords, ProbeMode, ReadBounds};
 use replica::{Leadership, SlotReplica};
 use retention::LogStartSearches;
 use staging::Staging;
@@ -99,11 +105,15 @@ pub struct Peer {
     pending_reads: BTreeMap<ShardId, Vec<(u64, CallId)>>,
     /// Long polls, by the partition whose next record they wait for.
     polls: BTreeMap<PartitionId, BTreeSet<CallId>>,
+    /// See [`Peer::take_appended`].
+    appended: BTreeSet<PartitionId>,
     /// Consumer groups in the slots that this peer leads.
     group_queues: BTreeMap<GroupKey, GroupQueue>,
     coordinated: CoordinatedPartitions,
     /// Long polls that were forwarded.
     coalescer: Coalescer,
+    /// `None` with a single zone.
+    zones: Option<zones::ZoneRoutes>,
     /// The node that last responded as leader of each shard.
     leader_hints: BTreeMap<ShardId, NodeId>,
     /// Connected nodes, with the newest feature level that each supports.
@@ -112,15 +122,16 @@ pub struct Peer {
     broken_links: BTreeMap<NodeId, u64>,
     flushes: FlushQueue,
     compactions: Compactions,
-    errands: errands::Errands,
+    transaction_calls: transaction_calls::TransactionCalls,
     /// The transactions that this peer coordinates.
-    driven: BTreeMap<transactions::TransactionKey, transactions::Driven>,
+    transaction_progress: BTreeMap<transactions::TransactionKey, transactions::TransactionProgress>,
     participation: participant::Participation,
     searches: LogStartSearches,
     staging: BTreeMap<ShardId, Staging>,
     /// Bytes of records that catching up may still fetch in this tick.
     staging_budget_bytes: u64,
     membership: MembershipState,
+    load: load::LoadMeter,
     /// The addresses that the member list should have for this peer. `None` keeps those that it has.
     own_addresses: Option<MemberAddresses>,
     /// The last change reported to the leader of the metadata shard, by the shard it concerns, with the tick.
@@ -287,6 +298,9 @@ impl Peer {
         let leader = self.shards.role(envelope.shard).and_then(|role| role.leader);
         if let Some(replica) = self.slots.get_mut(&envelope.shard).filter(|_| leader == Some(from)) {
             replica.leader_contact_tick = ticks;
+            if let Some(commit) = envelope.leader_commit() {
+                replica.freshness.leader_commit = commit;
+            }
         }
         if failpoints::is_enabled(Failpoint::StrayReplica) && self.shards.replica(envelope.shard).is_none() {
             self.create_stray(&envelope);

@@ -247,6 +247,18 @@ impl Batch {
     /// # Errors
     /// Any [`BatchError`] except `Record`.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::parse_with(bytes, true)
+    }
+
+    /// Like [`Batch::parse`], for a batch whose checksum was verified before it was stored. Takes no time for each byte.
+    ///
+    /// # Errors
+    /// Those of [`Batch::parse`], except `Checksum`.
+    pub fn parse_stored(bytes: Bytes) -> Result<Self, BatchError> {
+        Self::parse_with(bytes, false)
+    }
+
+    fn parse_with(bytes: Bytes, verifies: bool) -> Result<Self, BatchError> {
         let header_bytes = match bytes.first_chunk().map(|magic| u32::from_le_bytes(*magic)) {
             Some(MAGIC | SPARSE_MAGIC) => HEADER_BYTES,
             Some(KAFKA_MAGIC) => HEADER_BYTES + kafka::HEADER_BYTES,
@@ -264,7 +276,7 @@ impl Batch {
         if expected != bytes.len() {
             return Err(BatchError::Length { expected, actual: bytes.len() });
         }
-        if crc32c::crc32c(&bytes[CHECKED_FROM..]) != field_u32(&bytes, 8) {
+        if verifies && crc32c::crc32c(&bytes[CHECKED_FROM..]) != field_u32(&bytes, 8) {
             return Err(BatchError::Checksum);
         }
         let batch = Self { bytes };
@@ -345,6 +357,14 @@ impl Batch {
             kafka::encode(out, base_offset, timestamp_ms, &self.records()?);
         }
         Ok(())
+    }
+
+    /// What [`Batch::write_kafka`] appends, as a beginning and the rest, which shares memory with the batch. `None` unless this
+    /// is the batch of a Kafka producer.
+    #[must_use]
+    pub fn share_kafka(&self, base_offset: u64) -> Option<([u8; kafka::PLACED_BYTES], Bytes)> {
+        let rest = self.is_kafka().then(|| self.bytes.slice(HEADER_BYTES + kafka::PLACED_BYTES..))?;
+        Some((kafka::placed(base_offset, &self.bytes[HEADER_BYTES..]), rest))
     }
 
     /// Checks that all records can be decoded, without allocating. Call this before storing a batch from a client. Those of

@@ -23,7 +23,7 @@ use hcube_broker::{BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan,
 use hcube_consensus::Fetch;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::key::KeyHasher;
-use hcube_core::record::{Batch, is_sparse, messages_count};
+use hcube_core::record::{Batch, BatchError, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
 use hcube_log::sorted::{self, Row, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
@@ -105,7 +105,8 @@ impl<D: Disk> Storage<D> {
         self
     }
 
-    /// Reads the batches of a plan in order, and verifies their checksums.
+    /// Reads the batches of a plan in order. The checksum of a row or log entry verifies what comes from the disk. That of a
+    /// batch is left to those who decode it.
     ///
     /// # Errors
     /// [`ReadError::Gone`] if batches were moved or deleted since the plan was made, [`ReadError::Failed`] if they are
@@ -419,7 +420,10 @@ impl ReadResult<'_> {
         if is_beyond || (!self.batches.is_empty() && bytes > self.plan.max_bytes) {
             return Ok(false);
         }
-        let parsed = check_batch(&batch.batch, self.plan.partition, base_offset)?;
+        let is_decoded = is_sparse(&batch.batch) || base_offset < self.plan.log_start;
+        let parse = if is_decoded { Batch::parse } else { Batch::parse_stored };
+        let parsed =
+            parse(batch.batch.clone()).map_err(|error| damaged(&error, self.plan.partition, base_offset))?;
         if self.next.is_some_and(|next| next != base_offset) {
             let next = self.next.unwrap_or_default();
             let message = format!("records are missing: found offset {base_offset} instead of {next}");
@@ -471,12 +475,14 @@ fn cut_hole(row: Row, offsets: &Range<u64>) -> Row {
 }
 
 /// Validates a batch.
-fn check_batch(batch: &Bytes, (topic, partition): PartitionId, base_offset: u64) -> Result<Batch, ReadError> {
-    Batch::parse(batch.clone()).map_err(|error| {
-        ReadError::Failed(format!(
-            "damaged batch at offset {base_offset} of partition {partition} of topic {topic}: {error}"
-        ))
-    })
+fn check_batch(batch: &Bytes, partition: PartitionId, base_offset: u64) -> Result<Batch, ReadError> {
+    Batch::parse(batch.clone()).map_err(|error| damaged(&error, partition, base_offset))
+}
+
+fn damaged(error: &BatchError, (topic, partition): PartitionId, base_offset: u64) -> ReadError {
+    ReadError::Failed(format!(
+        "damaged batch at offset {base_offset} of partition {partition} of topic {topic}: {error}"
+    ))
 }
 
 /// Copies the records from an offset on. Of a large batch, only some of them fit into a part.

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::decoded_size;
+use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
@@ -51,7 +52,7 @@ pub(crate) struct KafkaConnection {
 /// A response, and what its request uses until it is sent.
 struct Reply {
     /// Nothing if the client wants no response.
-    bytes: Option<Bytes>,
+    parts: Vec<Bytes>,
     /// Whether no further request is read.
     is_last: bool,
     _resources: Option<(RequestResources, Reservation)>,
@@ -59,7 +60,7 @@ struct Reply {
 
 impl Reply {
     fn ready(bytes: Bytes, is_last: bool) -> Serving {
-        Box::pin(async move { Ok(Self { bytes: Some(bytes), is_last, _resources: None }) })
+        Box::pin(async move { Ok(Self { parts: vec![bytes], is_last, _resources: None }) })
     }
 }
 
@@ -71,6 +72,7 @@ struct Shared<'c> {
     login: KafkaLogin<'c>,
     throttle: Throttle<'c>,
     producer: ProducerConnection,
+    consumer: Arc<ConsumerConnection>,
     /// Requests for a group hold this while they are served.
     turns: Arc<tokio::sync::Mutex<()>>,
     presence: Arc<ClientPresence>,
@@ -100,6 +102,7 @@ impl KafkaConnection {
             login: KafkaLogin::new(&self.service, &self.client),
             throttle: Throttle::new(&self.client.limits.rates),
             producer: ProducerConnection::new(),
+            consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),
         };
@@ -146,7 +149,7 @@ impl KafkaConnection {
 
     async fn send(&self, writer: &mut (impl AsyncWrite + Unpin), replies: &[Reply]) -> io::Result<()> {
         let mut slices: Vec<_> =
-            replies.iter().filter_map(|reply| reply.bytes.as_deref()).map(IoSlice::new).collect();
+            replies.iter().flat_map(|reply| &reply.parts).map(|part| IoSlice::new(part)).collect();
         if slices.is_empty() {
             return Ok(());
         }
@@ -159,7 +162,7 @@ impl KafkaConnection {
     /// Admits a request, and returns the future that serves it. A publish is at the core before that, so publishes keep
     /// their order. Requests for a group wait for their turn.
     async fn begin(&self, frame: Bytes, mut memory: Reservation, shared: &Shared<'_>) -> io::Result<Serving> {
-        let Shared { login, throttle, producer, turns, presence } = shared;
+        let Shared { login, throttle, producer, consumer, turns, presence } = shared;
         if login.takes_bare_message() {
             return Ok(Reply::ready(login.authenticate_bare(frame).await?, false));
         }
@@ -219,6 +222,7 @@ impl KafkaConnection {
             }
             _ => None,
         };
+        let consumer = (request.key == ApiKey::Fetch).then(|| Arc::clone(consumer));
         let turns = has_turn(request.key).then(|| Arc::clone(turns));
         Ok(Box::pin(async move {
             let service = Arc::clone(&context.service);
@@ -229,19 +233,22 @@ impl KafkaConnection {
             // Other requests may follow while a consumer waits for the rebalance.
             let _turn = turn.filter(|_| request.key != ApiKey::JoinGroup);
             let served = match upload {
-                Some(upload) => request.produce(upload).await,
-                None => match request.serve(context, &mut resources.memory).await {
-                    Ok(bytes) => Ok(Some(bytes)),
-                    Err(error) => {
+                Some(upload) => request.produce(upload).await.map(Vec::from_iter),
+                None => {
+                    let parts = match consumer {
+                        Some(consumer) => consumer.fetch(&mut request, &context, &mut resources.memory).await,
+                        None => request.serve(context).await.map(|bytes| vec![bytes]),
+                    };
+                    parts.map_err(|error| {
                         request.outcome.fail(Code::InvalidArgument.status().as_u16());
-                        Err(io::Error::other(error))
-                    }
-                },
+                        io::Error::other(error)
+                    })
+                }
             };
             request.finish(&service, client, Some(&broker.caller));
             let is_last = is_last(&request, &broker, is_shared)?;
             resources.memory = resources.memory.waiting_for_client();
-            Ok(Reply { bytes: served?, is_last, _resources: Some((resources, memory)) })
+            Ok(Reply { parts: served?, is_last, _resources: Some((resources, memory)) })
         }))
     }
 

@@ -9,7 +9,7 @@ use kacrab_protocol::generated::{
     CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
     DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData, DescribeClusterRequestData,
     DescribeConfigsRequestData, DescribeGroupsRequestData, DescribeLogDirsRequestData,
-    DescribeProducersRequestData, DescribeTransactionsRequestData, EndTxnRequestData, FetchRequestData,
+    DescribeProducersRequestData, DescribeTransactionsRequestData, EndTxnRequestData,
     FindCoordinatorRequestData, HeartbeatRequestData, IncrementalAlterConfigsRequestData,
     InitProducerIdRequestData, JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData,
     ListOffsetsRequestData, ListTransactionsRequestData, MetadataRequestData, OffsetCommitRequestData,
@@ -20,19 +20,14 @@ use super::groups::{self, admin, classic, consumer};
 use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
-use super::{acls, cluster, fetch, log_dirs, offsets, produce, settings, topics, transactions};
-use crate::service::memory::Reservation;
+use super::{acls, cluster, log_dirs, offsets, produce, settings, topics, transactions};
 
 impl KafkaRequest {
-    /// Serves all requests except `Produce` and those that concern the connection itself. `memory` is that of the response.
+    /// Serves all requests except `Produce`, `Fetch` and those that concern the connection itself.
     ///
     /// # Errors
     /// If the request is malformed.
-    pub async fn serve(
-        &mut self,
-        context: KafkaContext,
-        memory: &mut Reservation,
-    ) -> kacrab_protocol::Result<Bytes> {
+    pub async fn serve(&mut self, context: KafkaContext) -> kacrab_protocol::Result<Bytes> {
         /// Reads the request, calls the function and encodes its result. A field in braces has the group of the request.
         macro_rules! serve {
             ($request:ident $({ $group:ident })?, $serve:expr $(, $version:expr)?) => {{
@@ -43,13 +38,6 @@ impl KafkaRequest {
             }};
         }
         match self.key {
-            ApiKey::Fetch => {
-                let request = FetchRequestData::read(&mut self.body, self.version)?;
-                let response = fetch::fetch(context, request, memory).await;
-                // A buffer that grows would copy the records again.
-                let bytes = response.encoded_len(self.version)?;
-                self.respond_reserving(response, bytes)
-            }
             ApiKey::ListOffsets => serve!(ListOffsetsRequestData, offsets::list),
             ApiKey::Metadata => {
                 let request = MetadataRequestData::read(&mut self.body, self.version)?;
@@ -111,7 +99,11 @@ impl KafkaRequest {
                 serve!(ConsumerGroupDescribeRequestData, admin::describe_consumer)
             }
             ApiKey::DeleteGroups => serve!(DeleteGroupsRequestData, admin::delete),
-            ApiKey::Produce | ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+            ApiKey::Produce
+            | ApiKey::Fetch
+            | ApiKey::ApiVersions
+            | ApiKey::SaslHandshake
+            | ApiKey::SaslAuthenticate => {
                 unreachable!("the connection serves these itself")
             }
             _ => unreachable!("only served requests are parsed"),

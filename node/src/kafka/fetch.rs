@@ -1,230 +1,168 @@
-//! Reads records for consumers.
+//! Serves the fetches of consumers.
+//!
+//! `session` finds the partitions of a request, `read` waits for them and reads them, and `response` encodes the result.
 
-use std::sync::Arc;
+mod polls;
+mod read;
+mod response;
+mod session;
+
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::{self, FuturesUnordered};
-use hcube_api::Problem;
-use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::Isolation;
-use hcube_core::meta::Topic;
-use hcube_core::record::kafka::set_append_time;
-use kacrab_protocol::generated::fetch_request::{FetchPartition, FetchRequestData};
-use kacrab_protocol::generated::fetch_response::{FetchResponseData, FetchableTopicResponse, PartitionData};
-use tokio::time::{Instant, sleep};
+use bytes::Bytes;
+use hcube_broker::ProbeMode;
+use kacrab_protocol::generated::fetch_request::FetchRequestData;
+use tokio::sync::Mutex;
 
-use super::error::{self, KafkaError};
-use super::names::{TopicKey, existing_partition};
-use super::request::KafkaContext;
+use super::error::read_code;
+use super::names::existing_partition;
+use super::read_replica::ReplicaChoice;
+use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
-use crate::service::blocking::run_blocking;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::memory::Reservation;
-use crate::service::reader::partitions::read_concurrency;
-use crate::service::reader::time_search::has_leader_time;
-use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
+use crate::service::reader::TopicReader;
+
+use polls::RemotePolls;
+use read::{FetchPosition, FetchReader, PartitionRead};
+use response::{FetchedPartition, FetchedTopic, TOPIC_ID_VERSION};
+use session::{FetchSession, SessionSlot};
 
 /// Bytes of a response at most, whatever the client asks for.
 pub(super) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+/// How long a consumer waits for `fetch.min.bytes` at most.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How long a consumer waits for `fetch.min.bytes` at most, and how often its partitions are read meanwhile.
-const WAIT_MS_MAX: u32 = 60_000;
-const READS_MAX: u32 = 10;
+/// What the fetches of a connection share. They are served one after the other, as in Kafka.
+#[derive(Debug, Default)]
+pub(super) struct ConsumerConnection(Mutex<(SessionSlot, RemotePolls)>);
 
-/// What a partition of the response has.
-type Fetched = Result<TopicChunk, KafkaError>;
-
-/// A partition that the client wants to read.
-struct Position<'r> {
-    wanted: &'r FetchPartition,
-    topic: Result<Arc<Topic>, KafkaError>,
-    isolation: Isolation,
+impl ConsumerConnection {
+    /// Returns the parts of the response. `memory` is that of the response.
+    ///
+    /// # Errors
+    /// If the request is malformed.
+    pub async fn fetch(
+        &self,
+        request: &mut KafkaRequest,
+        context: &KafkaContext,
+        memory: &mut Reservation,
+    ) -> kacrab_protocol::Result<Vec<Bytes>> {
+        let body = FetchRequestData::read(&mut request.body, request.version)?;
+        let (slot, polls) = &mut *self.0.lock().await;
+        let has_topic_ids = request.version >= TOPIC_ID_VERSION;
+        let mut session = match slot.take(&body, has_topic_ids, &context.service.fetch_session_memory) {
+            Ok(session) => session,
+            Err(code) => return response::encode(request, Err(code), &[]),
+        };
+        let (reader, decided) = plan(context, &body, &session).await;
+        let mut read =
+            reader.read(polls, request.began.into()).await.into_iter().map(|read| reserve(memory, read));
+        let fetched = decided.into_iter().filter_map(|decided| decided.or_else(|| read.next()));
+        let topics = changes(&mut session, fetched);
+        let parts = response::encode(request, Ok(session.id), &topics);
+        slot.put(session);
+        parts
+    }
 }
 
-/// Reads the available records. Waits if they are fewer than the consumer wants.
-pub(super) async fn fetch(
-    context: KafkaContext,
-    request: FetchRequestData,
-    memory: &mut Reservation,
-) -> FetchResponseData {
+/// Looks up the topics and checks the rights. Returns the result of each partition, or `None` if the reader has it.
+async fn plan<'c>(
+    context: &'c KafkaContext,
+    request: &FetchRequestData,
+    session: &FetchSession,
+) -> (FetchReader<'c>, Vec<Option<FetchedPartition>>) {
     let isolation = transactions::isolation(&context.broker, request.isolation_level);
-    let mut positions = Vec::new();
-    for topic in &request.topics {
-        let key = TopicKey::new(topic.topic.clone(), topic.topic_id);
-        let found = key.find(&context.broker, SUBSCRIBE).await;
-        positions.extend(topic.partitions.iter().map(|wanted| Position {
-            wanted,
-            topic: found.clone(),
+    let replicas = ReplicaChoice::new(context, request.rack_id.as_str());
+    let count = session.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let mut topics = Vec::new();
+    let mut positions = Vec::with_capacity(count);
+    let mut decided = Vec::with_capacity(count);
+    for wanted in &session.topics {
+        let topic = match wanted.key.find(&context.broker, SUBSCRIBE).await {
+            Ok(topic) => topic,
+            Err(error) => {
+                let code = error.code(read_code);
+                decided.extend(wanted.partitions.iter().map(|_| Some(FetchedPartition::Failed(code))));
+                continue;
+            }
+        };
+        for wanted in &wanted.partitions {
+            decided.push(match existing_partition(&topic, wanted.index) {
+                Err(problem) => Some(FetchedPartition::Failed(read_code(&problem))),
+                Ok(partition) => {
+                    let preferred = replicas.preferred(&topic, partition);
+                    if preferred.is_none() {
+                        let offset = u64::try_from(wanted.offset).unwrap_or(u64::MAX);
+                        positions.push(FetchPosition {
+                            topic: topics.len(),
+                            partition,
+                            offset,
+                            bytes_max: size(wanted.bytes_max),
+                        });
+                    }
+                    preferred.map(FetchedPartition::Redirected)
+                }
+            });
+        }
+        topics.push(TopicReader {
+            broker: context.broker.clone(),
+            topic,
+            replica: None,
+            leader: false,
+            may_lag: replicas.may_lag(),
+            skips_deleted: false,
             isolation,
-        }));
+        });
     }
-    let bytes_max = request.max_bytes.clamp(1, RESPONSE_BYTES_MAX);
-    let wait_ms = u32::try_from(request.max_wait_ms).unwrap_or_default().min(WAIT_MS_MAX);
-    let timeout = Duration::from_millis(wait_ms.into());
-    let deadline = Instant::now() + timeout;
-    let wait_ms = if request.min_bytes > 0 { wait_ms } else { 0 };
-    // A single partition needs one request to the core, which reads or waits.
-    let first_wait_ms = if positions.len() == 1 { wait_ms } else { 0 };
-    let mut results = read_all(&context, &positions, bytes_max, first_wait_ms).await;
-    if wait_ms > first_wait_ms && !is_enough(&results, 1) {
-        wait(&context, &positions, &mut results, bytes_max, wait_ms).await;
-    }
-    while request.min_bytes > 1 && !is_enough(&results, request.min_bytes) && Instant::now() < deadline {
-        results.clear();
-        sleep((timeout / READS_MAX).min(deadline - Instant::now())).await;
-        results = read_all(&context, &positions, bytes_max, 0).await;
-    }
-    let meta = context.broker.handle.meta();
-    let mut encoded = Vec::with_capacity(results.len());
-    for (position, result) in positions.iter().zip(results) {
-        let stamps =
-            position.topic.as_ref().is_ok_and(|topic| meta.typed_settings(topic.id).has_append_times);
-        encoded.push(encode(memory, position.wanted, result, stamps).await);
-    }
-    let mut encoded = encoded.into_iter();
-    let topics = request.topics.iter().map(|topic| {
-        FetchableTopicResponse::default()
-            .with_topic(topic.topic.clone())
-            .with_topic_id(topic.topic_id)
-            .with_partitions(encoded.by_ref().take(topic.partitions.len()).collect())
+    replicas.pause().await;
+    let waits = request.min_bytes > 0 && !positions.is_empty() && positions.len() == count;
+    let wait_ms = if waits { u64::try_from(request.max_wait_ms).unwrap_or_default() } else { 0 };
+    let reader = FetchReader {
+        context,
+        topics,
+        positions,
+        mode: ProbeMode { isolation, may_lag: wait_ms > 0 || replicas.may_lag() },
+        bytes_min: size(request.min_bytes),
+        bytes_max: size(request.max_bytes.clamp(1, RESPONSE_BYTES_MAX)),
+        timeout: Duration::from_millis(wait_ms).min(WAIT_MAX),
+    };
+    (reader, decided)
+}
+
+fn size(bytes: i32) -> usize {
+    usize::try_from(bytes).unwrap_or_default()
+}
+
+/// Counts the records of a partition as memory of the response, also if other responses share them.
+fn reserve(memory: &mut Reservation, read: PartitionRead) -> FetchedPartition {
+    let reserved = read.and_then(|chunk| match memory.grow_by(chunk.batch_bytes()) {
+        Ok(()) => Ok(chunk),
+        Err(problem) => Err(read_code(&problem)),
     });
-    FetchResponseData::default().with_responses(topics.collect())
+    reserved.map_or_else(FetchedPartition::Failed, FetchedPartition::Records)
 }
 
-/// Only the first batch of a response may exceed `bytes_max`. Clients close the connection after larger responses.
-async fn read_all(
-    context: &KafkaContext,
-    positions: &[Position<'_>],
-    bytes_max: i32,
-    wait_ms: u32,
-) -> Vec<Fetched> {
-    let mut left = bytes_max;
-    let mut results = Vec::with_capacity(positions.len());
-    let meta = context.broker.handle.meta();
-    let topics = positions.iter().filter_map(|position| position.topic.as_ref().ok());
-    let concurrency = topics.map(|topic| read_concurrency(&meta.typed_settings(topic.id))).min().unwrap_or(1);
-    for positions in positions.chunks(concurrency) {
-        let count = i32::try_from(positions.len()).unwrap_or(i32::MAX);
-        let share = if left > 0 { (left / count).max(1) } else { 0 };
-        let reads: Vec<_> =
-            positions.iter().map(|position| read(context, position, share, wait_ms)).collect();
-        for mut result in stream::iter(reads).buffered(concurrency).collect::<Vec<_>>().await {
-            if let Ok(chunk) = &mut result {
-                chunk.batches.retain(|stored| {
-                    let is_first = left == bytes_max;
-                    left = left.saturating_sub(i32::try_from(stored.batch.len()).unwrap_or(i32::MAX));
-                    is_first || left >= 0
-                });
+/// Selects the partitions about which the client learns something. In the first response of a session, these are all.
+fn changes(
+    session: &mut FetchSession,
+    mut fetched: impl Iterator<Item = FetchedPartition>,
+) -> Vec<FetchedTopic> {
+    let mut topics = Vec::new();
+    for topic in &mut session.topics {
+        let mut partitions = Vec::new();
+        for (wanted, fetched) in topic.partitions.iter_mut().zip(&mut fetched) {
+            let chunk = if let FetchedPartition::Records(chunk) = &fetched { Some(chunk) } else { None };
+            let bounds = chunk.map(|chunk| chunk.bounds);
+            wanted.was_served = chunk.is_some_and(|chunk| !chunk.batches.is_empty());
+            if wanted.was_served || bounds.is_none() || bounds != wanted.reported {
+                partitions.push((wanted.index, fetched));
             }
-            results.push(result);
+            wanted.reported = bounds;
+        }
+        if !partitions.is_empty() {
+            topics.push((topic.key.clone(), partitions));
         }
     }
-    results
-}
-
-/// Whether to respond now: with enough bytes, with an error, or because more records exist than fit.
-fn is_enough(results: &[Fetched], bytes_min: i32) -> bool {
-    let bytes: usize = results.iter().flatten().map(TopicChunk::stored_bytes).sum();
-    let has_more = |chunk: &TopicChunk| chunk.next_offset().is_some_and(|next| next < chunk.high_watermark);
-    bytes >= usize::try_from(bytes_min).unwrap_or_default()
-        || results.iter().any(|result| result.as_ref().map_or(true, has_more))
-}
-
-async fn read(context: &KafkaContext, position: &Position<'_>, bytes_max: i32, wait_ms: u32) -> Fetched {
-    let topic = position.topic.clone()?;
-    let partition = existing_partition(&topic, position.wanted.partition)?;
-    let from = StartPosition::Offset(u64::try_from(position.wanted.fetch_offset).unwrap_or(u64::MAX));
-    // A read returns at least one batch, so there must be none once the response is full.
-    let records = if bytes_max > 0 { u32::MAX } else { 0 };
-    let bytes = position.wanted.partition_max_bytes.min(bytes_max);
-    let limits = ReadLimits { records, bytes: u32::try_from(bytes).unwrap_or(1).max(1), wait_ms };
-    let (broker, replica) = (context.broker.clone(), None);
-    let reader = TopicReader {
-        broker,
-        topic,
-        replica,
-        leader: false,
-        skips_deleted: false,
-        isolation: position.isolation,
-    };
-    Ok(reader.read_stored(partition, from, limits).await?)
-}
-
-/// Waits for the first record in any of the partitions.
-async fn wait(
-    context: &KafkaContext,
-    positions: &[Position<'_>],
-    results: &mut [Fetched],
-    bytes_max: i32,
-    wait_ms: u32,
-) {
-    let polls = positions.iter().enumerate();
-    let mut polls: FuturesUnordered<_> = polls
-        .map(|(at, position)| async move { (at, read(context, position, bytes_max, wait_ms).await) })
-        .collect();
-    while let Some((at, result)) = polls.next().await {
-        let has_news = result.as_ref().map_or(true, |chunk| !chunk.batches.is_empty());
-        results[at] = result;
-        if has_news {
-            // Dropping the other polls cancels them.
-            return;
-        }
-    }
-}
-
-async fn encode(
-    memory: &mut Reservation,
-    wanted: &FetchPartition,
-    result: Fetched,
-    stamps: bool,
-) -> PartitionData {
-    let data =
-        PartitionData::default().with_partition_index(wanted.partition).with_preferred_read_replica(-1);
-    let encoded = match result {
-        Ok(chunk) => try_encode(memory, chunk, stamps).await.map_err(Into::into),
-        Err(error) => Err(error),
-    };
-    match encoded {
-        Ok((chunk, records)) => {
-            // Aborted batches are left out, so consumers need no list of them.
-            data.with_high_watermark(
-                chunk.ends.map_or(chunk.high_watermark, |ends| ends.uncommitted).cast_signed(),
-            )
-            .with_last_stable_offset(
-                chunk.ends.map_or(chunk.high_watermark, |ends| ends.committed).cast_signed(),
-            )
-            .with_log_start_offset(chunk.log_start.cast_signed())
-            .with_records(Some(records.into()))
-        }
-        Err(error) => data
-            .with_error_code(error.code(error::read_code))
-            .with_high_watermark(-1)
-            .with_last_stable_offset(-1)
-            .with_log_start_offset(-1)
-            .with_records(Some(Vec::new().into())),
-    }
-}
-
-/// Encodes the records as Kafka's batches. `stamps` is whether the topic has the times of the leader.
-async fn try_encode(
-    memory: &mut Reservation,
-    chunk: TopicChunk,
-    stamps: bool,
-) -> Result<(TopicChunk, Vec<u8>), Problem> {
-    let bytes = chunk.stored_bytes();
-    // Most records become smaller.
-    memory.grow_by(bytes)?;
-    run_blocking(bytes, move || {
-        let mut out = Vec::with_capacity(bytes);
-        for frame in chunk.stored_frames()? {
-            let begin = out.len();
-            frame.batch.write_kafka(&mut out, frame.base_offset, frame.timestamp_ms)?;
-            if frame.batch.is_kafka() && has_leader_time(&frame, stamps) {
-                set_append_time(&mut out[begin..], frame.timestamp_ms);
-            }
-        }
-        Ok((chunk, out))
-    })
-    .await
+    topics
 }

@@ -56,7 +56,7 @@ impl KafkaOutcome {
         if names.is_empty() { self.group.to_string() } else { names.join(",") }
     }
 
-    fn add(&mut self, code: i16) {
+    pub fn add(&mut self, code: i16) {
         self.add_named(code, &KafkaString::default());
     }
 
@@ -64,7 +64,7 @@ impl KafkaOutcome {
         self.add_topic(code, name, KafkaUuid::ZERO);
     }
 
-    fn add_topic(&mut self, code: i16, name: &KafkaString, id: KafkaUuid) {
+    pub fn add_topic(&mut self, code: i16, name: &KafkaString, id: KafkaUuid) {
         if code == error::NONE {
             return;
         }
@@ -139,12 +139,6 @@ macro_rules! partitions {
 responses! { |response, outcome|
     ProduceResponseData => {
         partitions!(outcome, response.responses, partition_responses, add_topic(name, topic_id));
-    }
-    FetchResponseData => {
-        outcome.add(response.error_code);
-        partitions!(outcome, response.responses, partitions, add_topic(topic, topic_id));
-        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        outcome.is_empty = partitions.all(|data| data.records.as_ref().is_none_or(|records| records.is_empty()));
     }
     ListOffsetsResponseData | DeleteRecordsResponseData | TxnOffsetCommitResponseData | DescribeProducersResponseData => {
         partitions!(outcome, response.topics, partitions, add_named(name));

@@ -221,22 +221,14 @@ impl KafkaRequest {
     }
 
     /// Encodes the response to an admitted request with its throttle time, and keeps its error codes.
-    pub fn respond(&mut self, response: impl KafkaResponse) -> kacrab_protocol::Result<Bytes> {
-        self.respond_reserving(response, 0)
+    pub fn respond(&mut self, mut response: impl KafkaResponse) -> kacrab_protocol::Result<Bytes> {
+        response.set_throttle_ms(self.throttle_ms());
+        response.report(&mut self.outcome);
+        self.response(|out, version| response.encode(out, version))
     }
 
-    /// Like [`Self::respond`], with room for this many bytes from the beginning.
-    pub fn respond_reserving(
-        &mut self,
-        mut response: impl KafkaResponse,
-        bytes: usize,
-    ) -> kacrab_protocol::Result<Bytes> {
-        response.set_throttle_ms(i32::try_from(self.throttle.as_millis()).unwrap_or(i32::MAX));
-        response.report(&mut self.outcome);
-        self.response(|out, version| {
-            out.reserve(bytes);
-            response.encode(out, version)
-        })
+    pub fn throttle_ms(&self) -> i32 {
+        i32::try_from(self.throttle.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Encodes a response with its length and header.

@@ -8,42 +8,75 @@ use tokio::time::{Instant, sleep};
 
 use super::feed::{FeedSource, SharedChunk};
 
-/// Bytes of all cached batches. Their encoded forms may take the same again.
+/// Bytes of all cached batches, unless a cache has its own limit. Their encoded forms may take the same again.
 const BYTES_MAX: usize = 8 << 20;
-const TTL: Duration = Duration::from_secs(1);
+pub(crate) const TTL: Duration = Duration::from_secs(1);
 
-/// A partition, and the offset at which the read began.
-type ReadKey = (FeedSource, u64);
+/// The result of a read.
+pub(crate) trait CachedChunk: Send + Sync + 'static {
+    /// The offset after the last record.
+    fn end(&self) -> u64;
 
-/// The cache. Cheap to clone.
-///
-/// Reads are not coalesced: a read runs inside the response of its subscription, and stops when that client does not read.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ReadCache {
-    entries: Arc<Mutex<CachedReads>>,
+    fn bytes(&self) -> usize;
 }
 
-#[derive(Debug, Default)]
-struct CachedReads {
-    chunks: BTreeMap<ReadKey, Arc<SharedChunk>>,
+impl CachedChunk for SharedChunk {
+    fn end(&self) -> u64 {
+        self.end
+    }
+
+    fn bytes(&self) -> usize {
+        self.chunk.bytes()
+    }
+}
+
+/// The cache. A key has a partition `S`, and the offset at which the read began.
+///
+/// Reads are not coalesced: a read runs inside the response of its subscription, and stops when that client does not read.
+#[derive(Debug)]
+pub(crate) struct ReadCache<S = FeedSource, C = SharedChunk> {
+    entries: Arc<Mutex<CachedReads<S, C>>>,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct CachedReads<S, C> {
+    chunks: BTreeMap<(S, u64), Arc<C>>,
     /// The time of insertion, the key and the size of each chunk, oldest first.
-    queue: VecDeque<(Instant, ReadKey, usize)>,
+    queue: VecDeque<(Instant, (S, u64), usize)>,
     bytes: usize,
 }
 
-impl ReadCache {
-    pub fn get(&self, key: ReadKey) -> Option<Arc<SharedChunk>> {
+impl Default for ReadCache {
+    fn default() -> Self {
+        Self::new(BYTES_MAX)
+    }
+}
+
+impl<S, C> Clone for ReadCache<S, C> {
+    fn clone(&self) -> Self {
+        Self { entries: Arc::clone(&self.entries), bytes_max: self.bytes_max }
+    }
+}
+
+impl<S: Copy + Ord + Send + 'static, C: CachedChunk> ReadCache<S, C> {
+    pub fn new(bytes_max: usize) -> Self {
+        let entries = CachedReads { chunks: BTreeMap::new(), queue: VecDeque::new(), bytes: 0 };
+        Self { entries: Arc::new(Mutex::new(entries)), bytes_max }
+    }
+
+    pub fn get(&self, key: (S, u64)) -> Option<Arc<C>> {
         self.lock().chunks.get(&key).cloned()
     }
 
     /// The nearest chunk that begins at this offset or before, if it has that record.
-    pub fn containing(&self, (source, offset): ReadKey) -> Option<Arc<SharedChunk>> {
+    pub fn containing(&self, (source, offset): (S, u64)) -> Option<Arc<C>> {
         let entries = self.lock();
         let (_, chunk) = entries.chunks.range((source, 0)..=(source, offset)).next_back()?;
-        (offset < chunk.end).then(|| Arc::clone(chunk))
+        (offset < chunk.end()).then(|| Arc::clone(chunk))
     }
 
-    pub fn put(&self, key: ReadKey, chunk: &Arc<SharedChunk>) {
+    pub fn put(&self, key: (S, u64), chunk: &Arc<C>) {
         let mut entries = self.lock();
         if entries.chunks.contains_key(&key) {
             return;
@@ -51,11 +84,11 @@ impl ReadCache {
         if entries.queue.is_empty() {
             tokio::spawn(self.clone().expire());
         }
-        let bytes = chunk.chunk.bytes();
+        let bytes = chunk.bytes();
         entries.chunks.insert(key, Arc::clone(chunk));
         entries.queue.push_back((Instant::now(), key, bytes));
         entries.bytes += bytes;
-        while entries.bytes > BYTES_MAX {
+        while entries.bytes > self.bytes_max {
             entries.remove_oldest();
         }
     }
@@ -74,12 +107,12 @@ impl ReadCache {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, CachedReads> {
+    fn lock(&self) -> MutexGuard<'_, CachedReads<S, C>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl CachedReads {
+impl<S: Ord, C> CachedReads<S, C> {
     fn remove_oldest(&mut self) {
         if let Some((_, key, bytes)) = self.queue.pop_front() {
             self.chunks.remove(&key);

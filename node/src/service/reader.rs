@@ -1,5 +1,6 @@
 //! Reads the partitions of a topic and decodes their batches.
 
+pub(crate) mod kafka_chunk;
 pub(crate) mod partitions;
 pub(crate) mod time_search;
 
@@ -34,6 +35,8 @@ pub(crate) struct TopicReader {
     /// the client wants this record, or must learn that it missed some.
     pub skips_deleted: bool,
     pub isolation: Isolation,
+    /// See [`Pull::may_lag`].
+    pub may_lag: bool,
 }
 
 /// Limits of one read.
@@ -118,6 +121,7 @@ impl TopicReader {
             wait_ms: limits.wait_ms,
             replica: self.replica,
             isolation: self.isolation,
+            may_lag: self.may_lag,
             // Followers would only redirect the read.
             leader: self.leader
                 || (self.replica.is_none() && self.broker.handle.meta().may_have_holes(self.topic.id)),
@@ -169,7 +173,7 @@ impl TopicChunk {
     /// The offset after the last record. `None` if there is no batch or the last one is damaged.
     pub fn next_offset(&self) -> Option<u64> {
         let last = self.batches.last()?;
-        let records = Batch::parse(last.batch.clone()).ok()?.records_count();
+        let records = Batch::parse_stored(last.batch.clone()).ok()?.records_count();
         Some(last.base_offset + u64::from(records))
     }
 

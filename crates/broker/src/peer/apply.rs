@@ -92,12 +92,16 @@ impl Peer {
         match (&command, &applied) {
             (SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, mark }, _) => {
                 replica.proposals.batch_applied(*partition, *base_offset);
+                if replica.leadership.ready {
+                    self.load.count(shard, *partition, batch.len());
+                }
                 self.batch_committed(*partition, || StoredBatch {
                     base_offset: *base_offset,
                     timestamp_ms: *timestamp_ms,
                     batch: batch.clone(),
                 });
                 self.wake_polls(*partition);
+                self.appended.insert(*partition);
                 self.wake_groups(shard, *partition);
                 if matches!(mark.as_deref(), Some(TransactionMark::End { .. })) {
                     // A batch of the next transaction may wait for it.

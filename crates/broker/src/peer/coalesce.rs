@@ -3,7 +3,8 @@
 //! Polls travel only along the edges of the hypercube. The routes from all peers to the peer that serves a partition
 //! form a tree, see [`hcube_core::cube::Cube::route`]. Each peer on the way forwards only the first of several identical
 //! polls and gives its response to all of them. So a leader sends each batch to at most D peers (D is the dimension of
-//! the hypercube), regardless of the number of subscribers.
+//! the hypercube), regardless of the number of subscribers. With several zones, each has such a tree, see
+//! [`hcube_core::cube::Zones::next_hop`].
 //!
 //! Each peer also keeps recent responses for one second, for polls that arrive late.
 
@@ -134,7 +135,7 @@ impl Peer {
             return None;
         }
         let to = self.meta.members.get(&target)?.vertex;
-        let hop = self.meta.cube().next_hop(self.vertex, to).filter(|hop| !call.path.contains(hop))?;
+        let hop = self.tree_hop(to).filter(|hop| !call.path.contains(hop))?;
         let via = self.meta.member_at(hop).map(|member| member.node)?;
         let params = PollParams {
             partition: (pull.topic.id, pull.partition),
@@ -180,7 +181,7 @@ impl Peer {
         let onward: Vec<Vertex> = path.iter().skip(call.path.len()).copied().collect();
         self.note_peer_poll(id, key.params);
         let waiting = self.coalescer.leave(key, id);
-        let end = Batch::parse(last.batch.clone())
+        let end = Batch::parse_stored(last.batch.clone())
             .map_or(last.base_offset, |batch| last.base_offset + u64::from(batch.records_count()));
         let PollKey { params, from, .. } = key;
         let response = RecentResponse {
@@ -231,6 +232,14 @@ impl Peer {
         let Some(key) = self.calls.get_mut(id).and_then(|call| call.poll.take()) else { return };
         for waiting in self.coalescer.leave(key, id) {
             self.resume_poll(waiting);
+        }
+    }
+
+    /// Lets all waiting polls find their route again.
+    pub(super) fn separate_polls(&mut self) {
+        let forwarded: Vec<CallId> = self.coalescer.polls.values().map(|poll| poll.forwarded).collect();
+        for id in forwarded {
+            self.leave_poll(id);
         }
     }
 

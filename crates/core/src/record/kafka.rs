@@ -38,6 +38,8 @@ pub(super) const SEQUENCES: u64 = 1 << 31;
 /// Bytes before the field `length` ends, which the length does not count.
 const UNCOUNTED_BYTES: usize = 12;
 const VERSION_AT: usize = 16;
+/// The first bytes of a batch, in which the stored one differs from the one that consumers receive.
+pub const PLACED_BYTES: usize = VERSION_AT;
 const CRC_AT: usize = 17;
 const CHECKED_FROM: usize = 21;
 const LAST_OFFSET_DELTA_AT: usize = 23;
@@ -460,10 +462,16 @@ fn set_checksum(batch: &mut [u8]) {
 
 /// Appends a stored batch with its offset. Neither the offset nor the epoch is part of the checksum.
 pub(super) fn place(out: &mut Vec<u8>, base_offset: u64, batch: &[u8]) {
-    out.put_u64(base_offset);
-    out.extend_from_slice(&batch[8..UNCOUNTED_BYTES]);
-    out.put_i32(-1);
-    out.extend_from_slice(&batch[VERSION_AT..]);
+    out.extend_from_slice(&placed(base_offset, batch));
+    out.extend_from_slice(&batch[PLACED_BYTES..]);
+}
+
+/// The offset, the length and the epoch -1 of a stored batch.
+pub(super) fn placed(base_offset: u64, batch: &[u8]) -> [u8; PLACED_BYTES] {
+    let mut head = [0xFF; PLACED_BYTES];
+    head[..8].copy_from_slice(&base_offset.to_be_bytes());
+    head[8..UNCOUNTED_BYTES].copy_from_slice(&batch[8..UNCOUNTED_BYTES]);
+    head
 }
 
 #[cfg(test)]
