@@ -28,6 +28,7 @@ pub mod start;
 
 /// Prints the messages that are stored when the command starts, or waits for the first ones if there are none.
 pub async fn run(args: PullArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+    let client = &args.read.client(client)?;
     let printer = Printer::new(&args.topics, output).only(&args.filter);
     let topics = matching_topics(&args.topics, client).await?;
     let replica = match &args.replica {

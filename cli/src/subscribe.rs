@@ -43,7 +43,7 @@ pub async fn run(args: SubscribeArgs, connection: &Connection, output: &Output) 
         return Ok(());
     }
     let topics = pull::topics(&args.topics, &connection.client()?).await?.into_iter().collect();
-    let client = long_running_client(connection, &topics).await?;
+    let client = args.read.client(&long_running_client(connection, &topics).await?)?;
     let subscription = Subscription {
         client: &client,
         left: Cell::new(args.read.limit.unwrap_or(u64::MAX)),

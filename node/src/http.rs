@@ -16,6 +16,7 @@ mod groups;
 mod host;
 mod kafka_groups;
 mod keys;
+mod load;
 mod origin;
 mod peer;
 mod publish;
@@ -32,6 +33,7 @@ mod transactions;
 mod upgrade;
 mod usage;
 mod watch;
+mod zone;
 
 use std::sync::Arc;
 

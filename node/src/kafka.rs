@@ -21,6 +21,7 @@ mod offsets;
 mod operations;
 mod outcome;
 mod produce;
+mod read_replica;
 mod request;
 mod sasl;
 mod settings;

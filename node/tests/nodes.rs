@@ -212,6 +212,7 @@ async fn a_cancelled_request_releases_its_resources() {
         replica: None,
         leader: false,
         isolation: Default::default(),
+        may_lag: false,
     });
     let waiting = handle.request(poll.clone(), 70_000);
     assert!(tokio::time::timeout(Duration::from_millis(100), waiting).await.is_err());
@@ -381,6 +382,7 @@ async fn poll_until_error(handle: &Handle, topic: &TopicRef, offset: u64) -> Err
         replica: None,
         leader: true,
         isolation: Default::default(),
+        may_lag: false,
     };
     loop {
         // Poll again, so that a request is pending when the drain ends.

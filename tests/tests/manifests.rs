@@ -69,6 +69,7 @@ fn metrics_of_peers() -> Vec<RegisteredMetric> {
         ("node/src/metrics/compaction.rs", "hcube"),
         ("node/src/metrics/threads.rs", "hcube"),
         ("node/src/metrics/transactions.rs", "hcube"),
+        ("node/src/metrics/zones.rs", "hcube"),
         ("node/src/metrics/groups.rs", "hcube_group"),
         ("node/src/metrics/kafka_groups.rs", "hcube_kafka_group"),
         ("node/src/metrics/http.rs", "hcube_http"),

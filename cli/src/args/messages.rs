@@ -167,9 +167,17 @@ pub struct ReadArgs {
     /// Maximum number of messages [default: all]
     #[arg(long, aliases = ["count", "num", "max-messages"], value_name = "N", value_parser = parse_count)]
     pub limit: Option<u64>,
+    /// Read from the replicas in this zone, which can be a moment behind the leaders
+    #[arg(long, value_name = "NAME")]
+    zone: Option<String>,
 }
 
 impl ReadArgs {
+    /// The client for the zone, if there is one.
+    pub fn client(&self, client: &hcube_client::Client) -> Result<hcube_client::Client, hcube_client::Error> {
+        self.zone.as_ref().map_or_else(|| Ok(client.clone()), |zone| client.in_zone(zone))
+    }
+
     /// Whether the end is a time or an offset before the start.
     pub fn ends_before_start(&self) -> bool {
         match (&self.from, &self.until) {
@@ -252,7 +260,7 @@ pub struct SubscribeArgs {
         long,
         aliases = ["queue", "consumer", "durable"],
         value_name = "NAME",
-        conflicts_with_all = ["from", "last", "until", "partition", "key", "contains"]
+        conflicts_with_all = ["from", "last", "until", "partition", "key", "contains", "zone"]
     )]
     pub group: Option<Name>,
     /// Print the next message of the group with its lease, or up to --limit messages, and acknowledge them later with

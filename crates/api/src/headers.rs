@@ -38,6 +38,8 @@ pub const ATTEMPT: &str = "hcube-attempt";
 pub const LOST: &str = "hcube-lost";
 /// In a request for frames or events: the client accepts offsets without a message. In the response: there may be such.
 pub const HOLES: &str = "hcube-holes";
+/// In a pull or a subscription: the zone of a reader that chooses its peer itself. The peer sends no redirect.
+pub const ZONE: &str = "hcube-zone";
 /// Prefix of message headers: `hcube-header-NAME` sets the header NAME. The value is percent-encoded.
 pub const HEADER_PREFIX: &str = "hcube-header-";
 /// Prefix of CloudEvents attributes (CloudEvents HTTP binding 1.0, binary mode). They are stored unchanged,

@@ -3,7 +3,7 @@
 //! ```text
 //! u8 tag; 1 = Raft messages: u32 count, envelopes; 2 = request and 3 = response: postcard; 4 = cancel: u64;
 //! 5 = clock: u64; 6 = the order of a publish and its request; 7 = the isolation of a pull and its request;
-//! 8 = the ends of a partition and their response: all postcard
+//! 8 = the ends of a partition and their response; 9 = like 7, for a pull that may lag: all postcard
 //! ```
 
 use bytes::Bytes;
@@ -99,8 +99,9 @@ impl Frame {
                 out.reserve(OVERHEAD_BYTES + request.request.bytes());
                 match (&request.order, &request.request) {
                     (Some(order), _) => out = postcard(postcard::to_extend(&(6u8, order), out)),
-                    (None, Request::Pull(pull)) if pull.isolation != Isolation::Visible => {
-                        out = postcard(postcard::to_extend(&(7u8, pull.isolation), out));
+                    (None, Request::Pull(pull)) if pull.may_lag || pull.isolation != Isolation::Visible => {
+                        let tag: u8 = if pull.may_lag { 9 } else { 7 };
+                        out = postcard(postcard::to_extend(&(tag, pull.isolation), out));
                     }
                     _ => out.u8(2),
                 }
@@ -153,10 +154,11 @@ impl Frame {
                 let (order, request) = decode_all(&reader.rest())?;
                 Ok(Self::Request(ForwardedRequest { order: Some(order), ..request }))
             }
-            7 => {
+            tag @ (7 | 9) => {
                 let (isolation, mut forwarded): (_, ForwardedRequest) = decode_all(&reader.rest())?;
                 if let Request::Pull(pull) = &mut forwarded.request {
                     pull.isolation = isolation;
+                    pull.may_lag = tag == 9;
                 }
                 Ok(Self::Request(forwarded))
             }
@@ -212,6 +214,7 @@ mod tests {
             wait_ms: 11,
             replica: Some(NodeId(number)),
             leader: true,
+            may_lag: number % 4 == 1,
             isolation: if number % 2 == 1 { Isolation::Committed } else { Isolation::Visible },
         };
         vec![

@@ -67,6 +67,10 @@ pub struct Pull {
     /// Another one than the default needs [`hcube_core::feature::TRANSACTIONS`]. Encoded by [`crate::frame`].
     #[serde(skip)]
     pub isolation: Isolation,
+    /// Whether a follower that is in sync may report the end of the partition, although the leader may have more records. Encoded by
+    /// [`crate::frame`], and only forwarded from [`hcube_core::feature::ZONES`] on.
+    #[serde(skip)]
+    pub may_lag: bool,
 }
 
 /// A request to the cluster.
@@ -254,6 +258,10 @@ pub enum Request {
         /// Whether to return its producers too.
         has_producers: bool,
     },
+    /// Returns the load of a node. Send it only from [`hcube_core::feature::BALANCING`] on.
+    NodeLoad {
+        node: NodeId,
+    },
 }
 
 /// Which peer can handle a request.
@@ -334,6 +342,7 @@ impl Request {
             Self::Consume(_) => idempotent_write("consume"),
             Self::DescribeGroup { .. } => read("describe-group", Route::Leader),
             Self::OpenRuns { .. } => read("open-runs", Route::Leader),
+            Self::NodeLoad { node } => read("node-load", Route::Node(*node)),
             Self::NodeDisk { node } => read("node-disk", Route::Node(*node)),
             Self::Coordinate { is_read: true, .. } => read("kafka-group", Route::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
@@ -367,6 +376,7 @@ impl Request {
             | Self::Change(_)
             | Self::NodeStatus { .. }
             | Self::NodeDisk { .. }
+            | Self::NodeLoad { .. }
             | Self::MetadataStatus { .. }
             | Self::ForceMetadata { .. }
             | Self::ChangeAccess(_)
@@ -543,6 +553,7 @@ pub enum Answer {
         open: Vec<OpenTransaction>,
         producers: Vec<ProducerView>,
     },
+    NodeLoad(hcube_core::load::LoadReport),
 }
 
 impl Answer {

@@ -28,6 +28,7 @@ mod publishers;
 mod pull;
 mod topics;
 mod transactions;
+mod zone;
 
 pub use groups::{CreatedGroup, LeasedBatch};
 pub use publish::Published;
@@ -47,6 +48,7 @@ const FIRST_DISCOVERY_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) inner: Arc<ClientInner>,
+    pub(crate) zone: Option<Arc<zone::ReadZone>>,
 }
 
 #[derive(Debug)]
@@ -64,7 +66,7 @@ impl Client {
         let directory = Directory::new(endpoints);
         let liveness = Liveness::new(Arc::clone(&http));
         let streams = Streams::new(Arc::clone(&http));
-        Self { inner: Arc::new(ClientInner { http, directory, liveness, config, streams }) }
+        Self { inner: Arc::new(ClientInner { http, directory, liveness, config, streams }), zone: None }
     }
 
     /// Sends a request, with retries.

@@ -39,6 +39,7 @@ pub(crate) struct Directory {
 #[derive(Debug, Default)]
 struct DirectoryState {
     members: BTreeMap<Vertex, EndpointUrl>,
+    zones: BTreeMap<Vertex, String>,
     suspended: BTreeMap<EndpointUrl, Instant>,
     /// The last peer that responded. It is tried first, which reuses its connections.
     current: Option<EndpointUrl>,
@@ -143,7 +144,17 @@ impl Directory {
         let members = cluster.members.iter();
         let members = members
             .filter_map(|member| Some((member.vertex, endpoint(&self.member_url(&member.client_address)?))));
-        self.state().members = members.collect();
+        let mut state = self.state();
+        state.members = members.collect();
+        state.zones = cluster.members.iter().map(|member| (member.vertex, member.zone.clone())).collect();
+    }
+
+    /// The members in a zone.
+    pub(crate) fn members_in(&self, zone: &[u8]) -> Vec<(Vertex, EndpointUrl)> {
+        let state = self.state();
+        let is_inside = |vertex: &Vertex| state.zones.get(vertex).is_some_and(|name| name.as_bytes() == zone);
+        let inside = state.members.iter().filter(|(vertex, _)| is_inside(vertex));
+        inside.map(|(vertex, endpoint)| (*vertex, endpoint.clone())).collect()
     }
 
     /// Returns the URL of a member. All members use TLS, or none.
@@ -161,19 +172,19 @@ fn endpoint(url: &Url) -> EndpointUrl {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn directory() -> Directory {
+    pub(crate) fn directory() -> Directory {
         let seeds = ["http://a:1/", "http://b:2"].map(|text| text.parse().unwrap());
         let directory = Directory::new(&seeds);
         let text = r#"{"cluster_id":"00000000000000000000000000000001","reported_by":"0","version":"0",
             "peers":3,"dimension":2,"replication":3,"epoch":1,"feature_level":1,"edges":[],"slots":[],"losses":[],
             "rebalance":{"epoch":1,"paused":false,"moving":0,"waiting":0,"under_replicated":0,"without_majority":0},
             "metadata":{"leader":null,"replicas":[]},"members":[
-            {"label":"00","vertex":0,"node_id":1,"state":"up","client_address":"a:1","zone":""},
-            {"label":"01","vertex":1,"node_id":2,"state":"up","client_address":"","zone":""},
-            {"label":"10","vertex":2,"node_id":3,"state":"up","client_address":"[::1]:3","zone":""}]}"#;
+            {"label":"00","vertex":0,"node_id":1,"state":"up","client_address":"a:1","zone":"north"},
+            {"label":"01","vertex":1,"node_id":2,"state":"up","client_address":"","zone":"north"},
+            {"label":"10","vertex":2,"node_id":3,"state":"up","client_address":"[::1]:3","zone":"north"}]}"#;
         directory.set_members(&serde_json::from_str(text).unwrap());
         directory
     }

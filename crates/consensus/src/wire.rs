@@ -67,6 +67,14 @@ impl Envelope {
         }
     }
 
+    /// An index that the leader has committed, if this message has entries or a snapshot. That of a heartbeat is limited to
+    /// the entries that its receiver has.
+    #[must_use]
+    pub fn leader_commit(&self) -> Option<u64> {
+        let is_append = self.message.msg_type == MessageType::MsgAppend;
+        is_append.then_some(self.message.commit).or_else(|| self.snapshot().map(|(index, _)| index))
+    }
+
     /// Index and data of the snapshot in this message.
     #[must_use]
     pub fn snapshot(&self) -> Option<(u64, &Bytes)> {

@@ -132,6 +132,7 @@ impl GroupLog {
                 replica: None,
                 leader: true,
                 isolation: Default::default(),
+                may_lag: false,
             }),
             Some(_) => Request::DeleteRecords { topic, partition, before: self.delete_before.take()? },
         };

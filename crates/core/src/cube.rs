@@ -6,11 +6,14 @@
 
 mod detour;
 mod edges;
+mod zones;
 
 use std::num::ParseIntError;
 
 use crate::ids::Vertex;
 use crate::limits;
+
+pub use zones::Zones;
 
 /// The shape of a hypercube, which depends only on its number of peers.
 ///

@@ -35,6 +35,10 @@ pub const USAGE_REPORTS: u32 = 3;
 pub const COMPACTION: u32 = 3;
 /// Transactions: their commands, requests and state, and markers in partitions.
 pub const TRANSACTIONS: u32 = 3;
+/// Peers route by [`Zones`](crate::cube::Zones), and a forwarded pull says whether a follower may report the end of a partition.
+pub const ZONES: u32 = 3;
+/// Peers report their load, and the metadata has a [`BalancingState`](crate::meta::BalancingState).
+pub const BALANCING: u32 = 3;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

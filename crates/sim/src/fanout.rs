@@ -1,5 +1,5 @@
 //! Tests of the fan-out to subscribers without faults: each subscriber gets every batch, and a peer sends a batch to
-//! at most D other peers, once each.
+//! at most D other peers, once each. With zones, no batch leaves its zone, unless the replica there falls behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_broker::{Answer, Config, Request, RequestId};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, TopicId};
-use hcube_core::topic::Retention;
+use hcube_core::topic::{Retention, slot_of};
 
 use crate::clients::{SimPublisher, pull, values};
 use crate::scenario::initial_meta;
@@ -62,8 +62,18 @@ pub fn request(sim: &mut Simulation, at: usize, request: &Request) -> Answer {
 
 /// Publishes batches at an interval to a cluster with subscribers at the given peers.
 fn publish_to_subscribers(peers: u16, pause_us: u64, at: impl Iterator<Item = usize>) -> Simulation {
+    publish_in_zones((peers, 1), pause_us, at, |_| {})
+}
+
+/// The same with zones, which alternate. `disturb` is called before the first publish.
+fn publish_in_zones(
+    (peers, zones): (u16, u64),
+    pause_us: u64,
+    at: impl Iterator<Item = usize>,
+    disturb: impl FnOnce(&mut Simulation),
+) -> Simulation {
     let setup = SimulationConfig {
-        meta: initial_meta(peers, 8, 3, 1),
+        meta: initial_meta(peers, 8, 3, zones),
         config: Config::default(),
         log_config: hcube_log::Config { segment_bytes: 1 << 20, sealed_segments_target: 1 },
         edges_only: false,
@@ -87,6 +97,7 @@ fn publish_to_subscribers(peers: u16, pause_us: u64, at: impl Iterator<Item = us
     }
     let start_us = sim.time_us + 1_000_000;
     subscribers.run_until(&mut sim, start_us);
+    disturb(&mut sim);
     let mut records = 0;
     for number in 0..BATCHES {
         // Each batch has its own publisher, because frames can overtake each other.
@@ -97,7 +108,7 @@ fn publish_to_subscribers(peers: u16, pause_us: u64, at: impl Iterator<Item = us
         let until_us = sim.time_us + pause_us;
         subscribers.run_until(&mut sim, until_us);
     }
-    let until_us = sim.time_us + 2_000_000;
+    let until_us = sim.time_us + 4_000_000;
     subscribers.run_until(&mut sim, until_us);
     assert!(subscribers.next.values().all(|next| *next == records), "{:?} of {records}", subscribers.next);
     sim
@@ -123,7 +134,12 @@ fn every_subscriber_gets_each_batch_and_a_peer_sends_it_to_at_most_d_others() {
 
 #[test]
 fn peers_without_subscribers_get_no_batches() {
-    let sim = publish_to_subscribers(16, 20_000, [15].into_iter());
+    let meta = initial_meta(16, 8, 3, 1);
+    let shard = slot_of(&"orders".parse().expect("valid"), 0, meta.slots).into();
+    let placement = meta.placement_of(shard).expect("a slot has a placement");
+    let outside = meta.members.values().rfind(|member| placement.replica_on(member.node).is_none());
+    let at = usize::from(outside.expect("three peers have a replica").vertex.0);
+    let sim = publish_to_subscribers(16, 20_000, [at].into_iter());
     let senders: BTreeSet<usize> = sim.sent_batches.keys().map(|(from, ..)| *from).collect();
     // The path from the serving peer is a chain of at most D edges.
     assert!((1..=4).contains(&senders.len()), "{senders:?}");
@@ -132,4 +148,37 @@ fn peers_without_subscribers_get_no_batches() {
         receivers.entry(*from).or_default().insert(*to);
     }
     assert!(receivers.values().all(|to| to.len() == 1), "{receivers:?}");
+}
+
+/// The number of batches that were sent between three alternating zones.
+fn crossings(sim: &Simulation) -> usize {
+    let meta = sim.newest_meta();
+    let crosses =
+        |(from, to, _): &&(usize, NodeId, u64)| from % 3 != usize::from(meta.members[to].vertex.0) % 3;
+    sim.sent_batches.keys().filter(crosses).count()
+}
+
+#[test]
+fn subscribers_cause_no_traffic_between_zones() {
+    for peers in [3, 4, 7, 9, 16] {
+        for pause_us in [20_000, 300] {
+            let sim = publish_in_zones((peers, 3), pause_us, 0..usize::from(peers), |_| {});
+            assert_eq!(crossings(&sim), 0, "{peers} peers");
+            assert!(sim.sent_batches.values().all(|times| *times == 1), "{peers} peers");
+        }
+    }
+}
+
+#[test]
+fn subscribers_leave_a_replica_whose_disk_hangs() {
+    let hang = |sim: &mut Simulation| {
+        let meta = sim.newest_meta();
+        let shard = slot_of(&"orders".parse().expect("valid"), 0, meta.slots).into();
+        let placement = meta.placement_of(shard).expect("a slot has a placement");
+        let follower =
+            placement.replicas().find(|replica| replica.node != placement.leader).expect("three replicas");
+        let at = usize::from(meta.members[&follower.node].vertex.0);
+        sim.machines[at].disk_latency_us = 1 << 40;
+    };
+    assert!(crossings(&publish_in_zones((7, 3), 20_000, 0..7, hang)) > 0);
 }

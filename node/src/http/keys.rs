@@ -119,5 +119,6 @@ fn reader(context: &RequestContext<'_>, topic: Arc<Topic>) -> TopicReader {
         leader: true,
         skips_deleted: true,
         isolation: Default::default(),
+        may_lag: false,
     }
 }

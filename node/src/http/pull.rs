@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::body::Response;
 use super::context::RequestContext;
 use super::times::Times;
-use super::{response, subscribe};
+use super::{response, subscribe, zone};
 use crate::service::broker::BrokerClient;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::{holes_unsupported, shutting_down};
@@ -68,6 +68,13 @@ async fn serve(
     if let Start::Cursor(cursor) = &start {
         cursor.check(topic.id, topic.partitions)?;
     }
+    let zone = PullQuery::zone(context.parts.uri.query().unwrap_or_default());
+    let zone = zone.as_deref();
+    if let Some(redirect) =
+        zone.and_then(|zone| zone::redirect(context, zone, topic, query, partitions.clone()))
+    {
+        return Ok(redirect);
+    }
     let replica = query.replica.as_ref().map(|label| node_at(&context.broker, label)).transpose()?;
     let reader = TopicReader {
         broker: context.broker.clone(),
@@ -82,6 +89,7 @@ async fn serve(
             _ => true,
         },
         isolation: Default::default(),
+        may_lag: zone::is_named(context, zone) && replica.is_none(),
     };
     if format.is_subscription() {
         return subscribe::subscribe(context, reader, partitions, &start, (format, times), None).await;
@@ -99,6 +107,7 @@ async fn serve(
         chunks = chunks => chunks?,
         // The client continues its long poll at another peer.
         () = closed(&mut phases), if query.wait_ms > 0 => return Err(shutting_down()),
+        problem = zone::cut_off(&context.broker), if reader.may_lag => return Err(problem),
         problem = context.broker.revoked(SUBSCRIBE, topic), if query.wait_ms > 0 => return Err(problem),
     };
     let mut has_holes = false;

@@ -21,9 +21,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::body::{Body, Response};
 use super::context::RequestContext;
-use super::response;
 use super::times::Times;
 use super::watch::WatchState;
+use super::{response, zone};
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
@@ -162,6 +162,7 @@ impl Subscription {
         let mut changed = std::pin::pin!(handle.wait_for_meta(has_changed));
         let broker = self.reader.broker.clone();
         let mut revoked = std::pin::pin!(broker.revoked(SUBSCRIBE, &topic));
+        let mut cut_off = std::pin::pin!(zone::cut_off(&broker));
         let mut phases = self.service.phases.clone();
         let mut reads = std::pin::pin!(reads.fuse());
         loop {
@@ -185,6 +186,7 @@ impl Subscription {
                     self.sender.send(self.keep_alive()).await.map_err(|_| Disconnected)?;
                 }
                 problem = &mut revoked => return Ok(problem),
+                problem = &mut cut_off, if self.reader.may_lag => return Ok(problem),
                 meta = &mut changed => return Ok(match meta {
                     Some(meta) if meta.topic_by_id(topic.id).is_some() => {
                         not_ready("the topic has received partitions; connect again to read them as well")

@@ -84,7 +84,15 @@ async fn find(
     let partition = partition_number(wanted.partition_index)?;
     let lookup = |topic| async move {
         let (broker, replica) = (context.broker.clone(), None);
-        let reader = TopicReader { broker, topic, replica, leader: true, skips_deleted: true, isolation };
+        let reader = TopicReader {
+            broker,
+            topic,
+            replica,
+            leader: true,
+            skips_deleted: true,
+            isolation,
+            may_lag: false,
+        };
         let offset = async |from| {
             let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
             Ok((chunk.from.cast_signed(), -1))
@@ -152,6 +160,7 @@ async fn delete_before(
             leader: true,
             skips_deleted: true,
             isolation: transactions::isolation(&context.broker, 0),
+            may_lag: false,
         };
         let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
         let before = chunk.from;

@@ -26,9 +26,11 @@ use super::known_addresses::KnownAddresses;
 use super::outbox::{Outbox, Pending};
 use super::table::{Direction, RemoteEnd};
 use super::tls::{ByteStream, LinkStream};
+use super::topology::crosses_zones;
 use super::wire::{self, MessageKind, PAYLOAD_BYTES_MAX};
 use super::{INTRODUCTION_TIMEOUT, Introduction, LocalMember, Shared};
 use crate::inbox::{CoreInput, CoreSender};
+use crate::metrics::CrossZoneBytes;
 
 /// Interval of keep-alive messages on an idle connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -149,8 +151,16 @@ async fn member_side(
             tracing::info!(peer, %node, ?direction, "link up");
             let received_bytes = shared.metrics.link_received_bytes.clone();
             let addresses = Arc::clone(&shared.addresses);
-            let receiving =
-                member.core.run(receive(member.inputs.clone(), received_bytes, addresses, node, reader));
+            let cross_zone = crosses_zones(&meta, member.membership.node, node)
+                .then(|| shared.metrics.cross_zone_bytes.clone());
+            let receiving = member.core.run(receive(
+                member.inputs.clone(),
+                received_bytes,
+                cross_zone,
+                addresses,
+                node,
+                reader,
+            ));
             // Large messages are written on this thread, in parallel to the core.
             let end = tokio::select! {
                 end = receiving => end.unwrap_or(Err(CloseReason::Closed)),
@@ -179,6 +189,7 @@ async fn wait_for_removal(member: &LocalMember, node: NodeId, disk: Incarnation)
 async fn receive(
     core: CoreSender,
     received_bytes: Counter,
+    cross_zone: Option<CrossZoneBytes>,
     addresses: Arc<KnownAddresses>,
     from: NodeId,
     reader: impl AsyncRead + Unpin,
@@ -204,6 +215,9 @@ async fn receive(
             MessageKind::Frame => {
                 let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
                 let frame = Frame::decode(payload)?;
+                if let Some(cross_zone) = &cross_zone {
+                    cross_zone.count(&frame, bytes);
+                }
                 let read_ahead = Arc::clone(&read_ahead);
                 let permit =
                     read_ahead.acquire_many_owned(length).await.map_err(|_closed| CloseReason::Closed)?;
@@ -422,7 +436,7 @@ mod tests {
         };
         let received_bytes = Counter::default();
         let end = tokio::select! {
-            end = receive(inputs, received_bytes.clone(), Arc::default(), NodeId(2), reader) => end,
+            end = receive(inputs, received_bytes.clone(), None, Arc::default(), NodeId(2), reader) => end,
             () = sending => unreachable!(),
         };
         assert!(matches!(end, Err(CloseReason::Silence)), "{end:?}");

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_core::cube::Zones;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::{Meta, Placement};
 
@@ -11,7 +12,7 @@ use hcube_core::meta::{Meta, Placement};
 ///
 /// - peers with a replica of the same slot, because leaders replicate directly to followers,
 /// - the voters of the metadata shard, which every peer follows,
-/// - the node's neighbours in the hypercube, which forward requests.
+/// - the node's neighbours in the hypercube and in the smaller one of its zone, which forward requests.
 ///
 /// Replicas that are being removed still count. The relation is symmetric. Removed nodes and nodes with a lost disk
 /// have no links.
@@ -26,13 +27,23 @@ pub fn linked_peers(meta: &Meta, node: NodeId) -> BTreeMap<NodeId, String> {
         .iter()
         .filter(|placement| placement.replica_on(node).is_some())
         .flat_map(|placement| placement.all().map(|replica| replica.node));
-    let neighbours = meta.cube().folded_neighbours(own.vertex).into_iter();
-    let neighbours = neighbours.filter_map(|vertex| Some(meta.member_at(vertex)?.node));
+    let mut neighbours = meta.cube().folded_neighbours(own.vertex);
+    if meta.members.values().any(|member| member.zone != own.zone) {
+        let names = meta.members.values().map(|member| (member.vertex, member.zone.as_str()));
+        neighbours.extend(Zones::new(meta.cube(), names).neighbours(own.vertex));
+    }
+    let neighbours = neighbours.into_iter().filter_map(|vertex| Some(meta.member_at(vertex)?.node));
     let peers: BTreeSet<NodeId> =
         voters.iter().copied().chain(followers).chain(mates).chain(neighbours).collect();
     let others = peers.into_iter().filter(|peer| *peer != node && !meta.is_lost(*peer));
     let addresses = others.filter_map(|peer| meta.members.get(&peer));
     addresses.map(|member| (member.node, member.peer_address.clone())).collect()
+}
+
+/// Whether two nodes are known to be in different zones.
+pub(super) fn crosses_zones(meta: &Meta, one: NodeId, other: NodeId) -> bool {
+    let zone = |node| meta.members.get(&node).map(|member| &member.zone).filter(|zone| !zone.is_empty());
+    zone(one).zip(zone(other)).is_some_and(|(one, other)| one != other)
 }
 
 #[cfg(test)]
@@ -75,6 +86,24 @@ pub(super) mod tests {
                 assert!(peers.contains_key(&meta.member_at(neighbour).unwrap().node));
             }
             assert!(peers.keys().all(|peer| all[peer].contains_key(node)), "links of {node} are symmetric");
+        }
+    }
+
+    #[test]
+    fn the_peers_of_a_zone_have_links_among_each_other() {
+        let mut meta = meta(60, 8);
+        for member in meta.members.values_mut() {
+            member.zone = format!("zone-{}", member.vertex.0 % 3);
+        }
+        // The vertices 57 and 54 are the last two of their zone, and share no edge.
+        assert!(linked_peers(&meta, NodeId(58)).contains_key(&NodeId(55)));
+        assert!(
+            !crosses_zones(&meta, NodeId(58), NodeId(55)) && crosses_zones(&meta, NodeId(58), NodeId(57))
+        );
+        for node in meta.members.keys() {
+            assert!(
+                linked_peers(&meta, *node).keys().all(|peer| linked_peers(&meta, *peer).contains_key(node))
+            );
         }
     }
 

@@ -76,6 +76,7 @@ impl BrokerClient {
             leader: true,
             skips_deleted: true,
             isolation: Default::default(),
+            may_lag: false,
         };
         let limits = ReadLimits { records: u32::MAX, bytes: COUNTED_BYTES_MAX, wait_ms: 0 };
         let chunk = reader.read_stored(partition, StartPosition::Offset(offsets.start), limits).await.ok()?;

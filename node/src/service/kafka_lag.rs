@@ -136,6 +136,7 @@ fn leader_reader(broker: &BrokerClient, topic: &Arc<Topic>) -> TopicReader {
         leader: true,
         skips_deleted: true,
         isolation: Default::default(),
+        may_lag: false,
     }
 }
 

@@ -137,6 +137,7 @@ async fn messages_are_appended_and_read() {
         leader: true,
         skips_deleted: false,
         isolation: Default::default(),
+        may_lag: false,
     };
     let limits = ReadLimits { records: 10, bytes: 1000, wait_ms: 0 };
     let read = reader.read(0, StartPosition::Earliest, limits).await.unwrap().messages().unwrap();

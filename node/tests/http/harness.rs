@@ -26,6 +26,8 @@ pub struct TestPeer {
     pub server: Server,
     /// The address for clients in the member list. A test with a proxy changes it before the bootstrap.
     pub client_address: SocketAddr,
+    /// Empty, unless a test changes it before the bootstrap.
+    pub zone: String,
 }
 
 /// A running hypercube.
@@ -128,7 +130,7 @@ impl TestHypercube {
         let node = Arc::new(Node::start(config).await.unwrap());
         let server = Server::start(Arc::clone(&node), self.http.clone(), any, any).await.unwrap();
         let client_address = server.client_address();
-        self.peers.push(TestPeer { node, server, client_address });
+        self.peers.push(TestPeer { node, server, client_address, zone: String::new() });
     }
 
     /// Bootstraps a hypercube, and waits until all of its peers are ready.
@@ -178,6 +180,7 @@ impl TestHypercube {
             founders.push(json!({
                 "incarnation": identity.incarnation,
                 "vertex": vertex,
+                "zone": peer.zone,
                 "peer_address": peer.node.peer_address().to_string(),
                 "client_address": peer.client_address.to_string(),
             }));

@@ -292,6 +292,7 @@ pub async fn pull(
         replica,
         leader: replica.is_none(),
         isolation: Default::default(),
+        may_lag: false,
     });
     match handle.request(request, REQUEST_TIMEOUT_MS).await.result {
         Ok(Answer::Pulled { batches, high_watermark, .. }) => Ok((batches, high_watermark)),

@@ -137,6 +137,16 @@ impl PullQuery {
     /// A message header with a time in milliseconds since 1970.
     pub const PRODUCER_TIME_HEADER: &str = "hcube-producer-time-ms";
 
+    /// The parameter with the zone of the reader. A peer in another zone responds with a redirect.
+    pub const ZONE: &str = "zone";
+
+    /// Returns the parameter [`Self::ZONE`] of a query that [`Self::parse`] accepts.
+    #[must_use]
+    pub fn zone(query: &str) -> Option<String> {
+        let mut pairs = form_urlencoded::parse(query.as_bytes());
+        pairs.find(|(name, _)| name == Self::ZONE).map(|(_, zone)| zone.into_owned())
+    }
+
     /// Parses a query string without its `?`. Unknown and repeated parameters are errors.
     ///
     /// # Errors
@@ -158,6 +168,10 @@ impl PullQuery {
                         .parse()
                         .map_err(|_| Problem::invalid(format!("{name} must be true or false")))?;
                 }
+                Self::ZONE if value.is_empty() || value.contains(char::is_control) => {
+                    return Err(Problem::invalid(format!("{value:?} is not the name of a zone")));
+                }
+                Self::ZONE => {}
                 "partition" => parsed.partition = Some(number("partition", &value, 0, u16::MAX)?),
                 "from" => parsed.from = Some(value.parse()?),
                 "limit" => parsed.limit = number("limit", &value, 1, Self::LIMIT_MAX)?,
@@ -313,11 +327,13 @@ mod tests {
             "replica=2",
             "from=%zz",
             "from=latests",
+            "zone=",
         ] {
             assert_eq!(PullQuery::parse(wrong).unwrap_err().code, Code::InvalidArgument, "{wrong}");
         }
         assert_eq!(PullQuery::parse("from=c1-AAAA").unwrap_err().code, Code::InvalidCursor);
         assert_eq!(PullQuery::parse("").unwrap(), PullQuery::default());
+        assert_eq!(PullQuery::zone("limit=1&zone=room%202").as_deref(), Some("room 2"));
     }
 
     #[test]

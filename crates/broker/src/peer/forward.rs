@@ -1,5 +1,6 @@
 //! Routing: every peer accepts every request and forwards it to a peer that can serve it.
 
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::Changed;
 
@@ -64,7 +65,13 @@ impl Peer {
             Some(target) if target == self.node => Ok(Destination::Local),
             Some(target) => Ok(Destination::Remote(target)),
             None => {
-                let reader = if route == Route::AnyReplica { self.nearest_reader(shard) } else { None };
+                // After a failed attempt, the replica in this zone may be down.
+                let in_zone = || (call.tries == 0).then(|| self.reader_in_zone(shard)).flatten();
+                let reader = if route == Route::AnyReplica {
+                    in_zone().or_else(|| self.nearest_reader(shard))
+                } else {
+                    None
+                };
                 let node = reader.or_else(|| self.likely_leader(shard, call.tries));
                 node.map(Destination::Remote).ok_or(Blocked::Park)
             }
@@ -136,7 +143,7 @@ impl Peer {
         let usable = |vertex: Vertex| {
             self.meta.member_at(vertex).is_some_and(|member| self.links.contains_key(&member.node))
         };
-        let straight = cube.next_hop(self.vertex, to).filter(|hop| usable(*hop) && !call.path.contains(hop));
+        let straight = self.tree_hop(to).filter(|hop| usable(*hop) && !call.path.contains(hop));
         let hop = straight.or_else(|| cube.detour(self.vertex, to, &call.path, usable))?;
         self.meta.member_at(hop).map(|member| member.node)
     }
@@ -150,6 +157,9 @@ impl Peer {
         );
         let timeout_ms = call.deadline_ms.saturating_sub(self.now.mono_ms);
         let mut request = call.request.clone();
+        if let Request::Pull(pull) = &mut request {
+            pull.may_lag &= self.meta.feature_level >= feature::ZONES;
+        }
         // Leave time for an empty response to travel back before the deadline.
         let wait_max_ms = timeout_ms.saturating_sub(RESPONSE_MS);
         request.limit_wait_ms(u32::try_from(wait_max_ms).unwrap_or(u32::MAX));

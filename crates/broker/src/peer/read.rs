@@ -42,28 +42,29 @@ impl Peer {
         self.slots.contains_key(&shard) && self.shards.indexes(shard).is_some_and(|i| i.applied > 0)
     }
 
-    /// Whether the local replica has recently received a message from its leader, so that it will receive new records.
-    pub(super) fn is_fresh(&self, shard: ShardId) -> bool {
-        let ticks_max = 2 * hcube_consensus::ELECTION_TICKS as u64;
-        self.slots.get(&shard).is_some_and(|replica| self.ticks <= replica.leader_contact_tick + ticks_max)
-    }
-
-    /// Redirects polls from replicas without contact to their leader to that leader.
+    /// Redirects polls to the leader if their follower is not fresh, or has not reached their offset within a tick.
     pub(super) fn redirect_stale_polls(&mut self) {
-        let is_stale = |shard: &ShardId| !self.leads(*shard) && !self.is_fresh(*shard);
-        let shards: Vec<ShardId> = self.slots.keys().copied().filter(is_stale).collect();
-        if shards.is_empty() || self.polls.is_empty() {
-            return;
-        }
-        let is_stale_poll = |call: &Call| {
-            // A pull that names a replica stays there.
-            let can_move = matches!(&call.request, Request::Pull(pull) if pull.replica.is_none());
-            can_move && call.state == CallState::Record && shards.contains(&call.request.shard(&self.meta))
-        };
-        for id in self.calls.find_all(is_stale_poll) {
+        let must_move = |id: &&CallId| self.calls.get(**id).is_some_and(|call| self.needs_leader(call));
+        let ids: Vec<CallId> = self.polls.values().flatten().filter(must_move).copied().collect();
+        for id in ids {
             self.remove_poll(id);
             self.redirect_to_leader(id);
         }
+    }
+
+    fn needs_leader(&self, call: &Call) -> bool {
+        let Request::Pull(pull) = &call.request else { return false };
+        // A pull that names a replica stays there.
+        if call.state != CallState::Record || pull.replica.is_some() {
+            return false;
+        }
+        let shard = call.request.shard(&self.meta);
+        self.is_beyond_replica(shard, pull) || !self.leads(shard) && !self.is_fresh(shard)
+    }
+
+    fn is_beyond_replica(&self, shard: ShardId, pull: &Pull) -> bool {
+        let next = self.state_of(shard, pull).map_or(0, PartitionState::next_offset);
+        pull.replica.is_none() && matches!(pull.from, StartPosition::Offset(from) if from > next)
     }
 
     /// Serves a pull from the local replica.
@@ -136,10 +137,15 @@ impl Peer {
         };
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
-            if from < start || (from > state.next_offset() && pull.replica.is_none()) {
+            let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && self.is_fresh(shard);
+            let is_beyond = self.is_beyond_replica(shard, pull);
+            if is_beyond && stays && !leads && !is_final {
+                // A reader that comes from the leader is a few milliseconds ahead. Under load, it would stay there for ever.
+                Ok(PullStep::Poll { from })
+            } else if from < start || is_beyond {
                 let error = Error::OutOfRange { wanted: from, log_start: start, high_watermark: end };
                 if is_final { Err(error.into()) } else { Ok(decide_later()) }
-            } else if leads || is_final || (pull.wait_ms > 0 && !pull.leader && self.is_fresh(shard)) {
+            } else if leads || is_final || stays {
                 Ok(self.no_records(shard, pull, from))
             } else {
                 Ok(PullStep::RedirectToLeader)
@@ -229,6 +235,13 @@ impl Peer {
         let Some(call) = self.calls.get_mut(id) else { return };
         if let Request::Pull(pull) = &mut call.request {
             pull.leader = true;
+            if call.state == CallState::Record {
+                // The leader waits for the rest of the time.
+                pull.wait_ms =
+                    u32::try_from(call.wake_ms.saturating_sub(self.now.mono_ms)).unwrap_or(u32::MAX);
+                self.calls.wake_at(id, u64::MAX);
+                self.calls.set_state(id, CallState::Parked);
+            }
         }
         // If another peer forwarded the call, this responds `NotLeader`, and that peer retries at the leader.
         self.dispatch(id);
@@ -420,11 +433,17 @@ impl Peer {
     pub(super) fn end_poll(&mut self, id: CallId) {
         let Some(call) = self.calls.get(id) else { return };
         let Request::Pull(pull) = &call.request else { return };
+        let shard = call.request.shard(&self.meta);
+        if self.is_beyond_replica(shard, pull) {
+            // Only the leader knows whether the offset exists.
+            self.remove_poll(id);
+            return self.redirect_to_leader(id);
+        }
         let from = match pull.from {
             StartPosition::Offset(from) => from,
             _ => 0,
         };
-        let answer = self.pulled(call.request.shard(&self.meta), pull, from, Vec::new());
+        let answer = self.pulled(shard, pull, from, Vec::new());
         self.finish(id, Ok(answer));
     }
 
@@ -477,121 +496,4 @@ fn read_filter(state: &PartitionState, isolation: Isolation, from: u64) -> ReadF
 }
 
 #[cfg(test)]
-mod tests {
-    use hcube_core::ids::NodeId;
-
-    use super::super::tests::{TestCluster, batch, call, publish, pull};
-    use super::*;
-
-    use StartPosition::{Earliest, Latest, Offset, Timestamp};
-
-    /// What the step does, and from which offset on.
-    fn summary(step: Result<PullStep, Blocked>) -> Result<(&'static str, u64), Error> {
-        match step {
-            Ok(PullStep::Read(plan)) => Ok(("read", plan.from)),
-            Ok(PullStep::Poll { from }) => Ok(("poll", from)),
-            Ok(PullStep::Answer(Answer::Pulled { from, batches, .. })) if batches.is_empty() => {
-                Ok(("empty", from))
-            }
-            Ok(PullStep::Confirm) => Ok(("confirm", 0)),
-            Ok(PullStep::RedirectToLeader) => Ok(("redirect", 0)),
-            Err(Blocked::Fail(error)) => Err(error),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// A cluster with the records 2 to 5 of a partition, each in its own batch.
-    fn with_records() -> (TestCluster, crate::request::TopicRef) {
-        let mut cluster = TestCluster::new(3);
-        let topic = cluster.create_topic("orders");
-        for sequence in 0..6 {
-            cluster.request(NodeId(1), publish(&topic, batch(1, sequence, 1)));
-        }
-        let delete = Request::DeleteRecords { topic: topic.clone(), partition: 0, before: 2 };
-        cluster.request(NodeId(1), delete).result.unwrap();
-        cluster.tick();
-        (cluster, topic)
-    }
-
-    #[test]
-    fn the_leader_decides_after_it_has_confirmed_its_leadership() {
-        let (cluster, topic) = with_records();
-        let (shard, leader) = cluster.slot_of(&topic);
-        let out_of_range = |wanted| Err(Error::OutOfRange { wanted, log_start: 2, high_watermark: 6 });
-        for (from, wait_ms, first, confirmed) in [
-            (Offset(3), 0, Ok(("read", 3)), Ok(("read", 3))),
-            (Earliest, 0, Ok(("read", 2)), Ok(("read", 2))),
-            (Offset(6), 0, Ok(("empty", 6)), Ok(("empty", 6))),
-            (Offset(6), 9, Ok(("poll", 6)), Ok(("poll", 6))),
-            (Offset(1), 9, Ok(("confirm", 0)), out_of_range(1)),
-            (Offset(7), 9, Ok(("confirm", 0)), out_of_range(7)),
-            (Latest, 0, Ok(("confirm", 0)), Ok(("empty", 6))),
-            (Latest, 9, Ok(("confirm", 0)), Ok(("poll", 6))),
-            (Timestamp(1), 0, Ok(("confirm", 0)), Ok(("read", 2))),
-            (Timestamp(u64::MAX), 9, Ok(("confirm", 0)), Ok(("poll", 6))),
-        ] {
-            let pull = pull(&topic, from, wait_ms);
-            let mut call = call(Request::Pull(pull.clone()));
-            for expected in [first, confirmed] {
-                let step = cluster.peers[&leader].pull_step(shard, &call, &pull);
-                assert_eq!(summary(step), expected, "{from:?}, confirmed: {}", call.confirmed);
-                call.confirmed = true;
-            }
-        }
-    }
-
-    #[test]
-    fn other_replicas_decide_only_about_their_own_records() {
-        let (mut cluster, topic) = with_records();
-        let (shard, leader) = cluster.slot_of(&topic);
-        let follower = cluster.follower(shard);
-        let step = |cluster: &TestCluster, from, wait_ms, replica| {
-            let pull = Pull { replica, ..pull(&topic, from, wait_ms) };
-            let call = call(Request::Pull(pull.clone()));
-            summary(cluster.peers[&follower].pull_step(shard, &call, &pull))
-        };
-        for (from, wait_ms, expected, as_named) in [
-            (Offset(3), 0, ("read", 3), Ok(("read", 3))),
-            (Offset(6), 0, ("redirect", 0), Ok(("empty", 6))),
-            (Offset(6), 9, ("poll", 6), Ok(("poll", 6))),
-            (Offset(7), 0, ("redirect", 0), Ok(("empty", 7))),
-            (Latest, 0, ("redirect", 0), Ok(("empty", 6))),
-        ] {
-            assert_eq!(step(&cluster, from, wait_ms, None), Ok(expected), "{from:?}");
-            assert_eq!(step(&cluster, from, wait_ms, Some(follower)), as_named, "{from:?}");
-        }
-        assert_eq!(step(&cluster, Offset(3), 0, Some(leader)), Err(Error::ReplicaNotFound));
-        // Without contact to the leader, new records would never arrive.
-        cluster.isolated.insert(follower);
-        (0..30).for_each(|_| cluster.tick());
-        assert_eq!(step(&cluster, Offset(6), 9, None), Ok(("redirect", 0)));
-    }
-
-    #[test]
-    fn a_read_is_planned_again_if_its_records_were_deleted() {
-        let (cluster, topic) = with_records();
-        let (shard, leader) = cluster.slot_of(&topic);
-        let peer = &cluster.peers[&leader];
-        let stored = |base_offset| StoredBatch {
-            base_offset,
-            timestamp_ms: 1,
-            batch: batch(1, base_offset, 1).bytes().clone(),
-        };
-        let step = |from, result| {
-            let pull = pull(&topic, from, 0);
-            peer.read_result_step(shard, &call(Request::Pull(pull.clone())), &pull, result)
-        };
-        let complete = step(Offset(2), Ok(vec![stored(2), stored(3)]));
-        let expected = Answer::Pulled {
-            from: 2,
-            batches: vec![stored(2), stored(3)],
-            high_watermark: 6,
-            log_start: 2,
-            ends: None,
-        };
-        assert_eq!(complete, Ok(PullStep::Answer(expected)));
-        assert_eq!(summary(step(Earliest, Ok(vec![stored(0), stored(1)]))), Ok(("read", 2)));
-        assert_eq!(summary(step(Timestamp(5), Ok(Vec::new()))), Ok(("empty", 6)));
-        assert!(matches!(step(Offset(2), Ok(Vec::new())), Err(Blocked::Fail(Error::Read(_)))));
-    }
-}
+mod tests;

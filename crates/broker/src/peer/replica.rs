@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hcube_core::ids::ReplicaId;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use super::freshness::Freshness;
 use super::pipeline::AcceptedAttempts;
 use super::slow_disk::DiskLag;
 use crate::proposals::Proposals;
@@ -56,6 +57,7 @@ pub(super) struct SlotReplica {
     pub state_id: u64,
     /// The tick of the last message from the shard's leader.
     pub leader_contact_tick: u64,
+    pub freshness: Freshness,
     /// Size of the last encoded state.
     pub state_bytes: usize,
     /// Size of the batches in sorted files that are not deleted.
@@ -78,6 +80,7 @@ impl SlotReplica {
             proposals: Proposals::default(),
             state_id,
             leader_contact_tick: 0,
+            freshness: Freshness::default(),
             state_bytes: 0,
             live_bytes: 0,
             dead_bytes: 0,

@@ -61,13 +61,17 @@ pub struct Status {
 }
 
 /// Status of a local replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardStatus {
     pub term: u64,
     pub leader: Option<NodeId>,
     pub indexes: Indexes,
     /// Number of replicas that are not in sync. Always 0 if this peer is not the leader.
     pub lagging: usize,
+    /// Whether this follower of a slot hears from its leader and is not far behind, so that it may keep readers.
+    pub is_fresh: bool,
+    /// The followers to which this leader of a slot may send readers.
+    pub fresh_followers: Vec<NodeId>,
     /// The time for deletions by age, in milliseconds since 1970. It ignores clocks that were changed within the last day. `None` if
     /// it may be wrong, or if this peer is not the leader.
     pub retention_ms: Option<u64>,
@@ -89,7 +93,12 @@ impl Peer {
                 let indexes = self.shards.indexes(shard)?;
                 let (term, leader) = (role.term, role.leader);
                 let retention_ms = self.clocks.retention_ms.get(&shard).copied().filter(|_| role.leads);
-                Some((shard, ShardStatus { term, leader, indexes, lagging, retention_ms }))
+                let is_fresh = self.can_read(shard) && self.is_fresh(shard);
+                let fresh_followers = self.fresh_followers(shard);
+                Some((
+                    shard,
+                    ShardStatus { term, leader, indexes, lagging, is_fresh, fresh_followers, retention_ms },
+                ))
             })
             .collect();
         Status {

@@ -207,6 +207,7 @@ pub(super) fn pull(topic: &TopicRef, from: StartPosition, wait_ms: u32) -> Pull 
         replica: None,
         leader: false,
         isolation: Default::default(),
+        may_lag: false,
     }
 }
 

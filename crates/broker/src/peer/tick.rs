@@ -25,6 +25,8 @@ impl Peer {
         self.shards.tick();
         self.suspect_leaders();
         self.staging_budget_bytes = STAGING_BYTES_PER_TICK;
+        self.update_zones();
+        self.update_freshness();
         self.expire_calls();
         self.expire_recent_responses();
         self.tick_coordinator();
@@ -35,6 +37,7 @@ impl Peer {
         self.watch_disk_lag();
         self.transfer_to_preferred();
         self.tick_membership();
+        self.tick_load();
         self.redirect_stale_polls();
         self.tick_groups();
         self.tick_transactions();

@@ -34,7 +34,7 @@ impl Client {
     /// # Errors
     /// `unknown-topic`, `unknown-partition`, `offset-out-of-range`, `replica-not-here`; see [`Error`].
     pub async fn pull(&self, topic: &Name, query: &PullQuery) -> Result<Pulled, Error> {
-        let response = self.execute(&request(topic, query).accept(media::BATCH)).await?;
+        let response = self.read(request(topic, query).accept(media::BATCH)).await?;
         decode(&response, query, query.limit as usize)
     }
 
@@ -54,7 +54,7 @@ impl Client {
             let separator = if request.target.contains('?') { '&' } else { '?' };
             request.target = format!("{}{separator}{}=true", request.target, PullQuery::PRODUCER_TIME);
         }
-        let response = self.execute(&request).await?;
+        let response = self.read(request).await?;
         let (frames, next) = frames(&response)?;
         Ok((frames, next, required(&response, headers::HIGH_WATERMARK)?))
     }
@@ -66,7 +66,7 @@ impl Client {
         query: PullQuery,
         prefer: Option<Vertex>,
     ) -> Result<EncodedPull, Error> {
-        let response = self.execute(&request(topic, &query).accept(media::BATCH).prefer(prefer)).await?;
+        let response = self.read(request(topic, &query).accept(media::BATCH).prefer(prefer)).await?;
         Ok(EncodedPull { response, query })
     }
 
@@ -85,8 +85,7 @@ impl Client {
         }
         let query =
             PullQuery { partition, from: Some(start), limit: 1, max_bytes: 1, ..PullQuery::default() };
-        let response: PullResponse =
-            self.execute(&request(topic, &query).accept(media::JSON)).await?.json()?;
+        let response: PullResponse = self.read(request(topic, &query).accept(media::JSON)).await?.json()?;
         let mut cursor = response.next;
         for message in response.messages.iter().rev() {
             cursor.set(message.partition, message.offset);

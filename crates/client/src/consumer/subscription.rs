@@ -36,6 +36,8 @@ struct SubscriptionReader {
     /// Whether the current connection has worked: it delivered messages or lasted for a while. A first keep-alive is not
     /// sufficient, because a peer that cannot read the topic sends one as well.
     has_worked: bool,
+    /// Whether the client has a zone, and the current connection does not go to its peer there.
+    is_outside_zone: bool,
 }
 
 /// Why a subscription ended.
@@ -44,6 +46,8 @@ enum SubscriptionEnd {
     ConsumerDropped,
     /// The peer, or a proxy before it, does not support the format.
     Unsupported,
+    /// A peer in the zone of the client may work again.
+    ReturnsToZone,
     Failed(Error),
 }
 
@@ -62,9 +66,18 @@ pub(super) async fn run(
     format: SubscriptionFormat,
     chunks: ChunkSender,
 ) {
-    let mut reader = SubscriptionReader { client, format, topic, query, position, chunks, has_worked: false };
+    let mut reader = SubscriptionReader {
+        client,
+        format,
+        topic,
+        query,
+        position,
+        chunks,
+        has_worked: false,
+        is_outside_zone: false,
+    };
     match reader.run().await {
-        SubscriptionEnd::ConsumerDropped => {}
+        SubscriptionEnd::ConsumerDropped | SubscriptionEnd::ReturnsToZone => {}
         SubscriptionEnd::Unsupported => {
             let SubscriptionReader { client, topic, query, position, chunks, .. } = reader;
             poll::run(client, topic, query, position, chunks).await;
@@ -80,14 +93,28 @@ impl SubscriptionReader {
         let retry_timeout = client.inner.config.retry_timeout;
         let mut attempts = client.attempts(retry_timeout);
         loop {
+            let zone_peer = client.zone.as_ref().and_then(|zone| zone.peer(&client.inner.directory, None));
+            attempts.prefer = zone_peer.as_ref().map(|(vertex, _)| *vertex);
             let endpoint = attempts.endpoint();
+            let is_inside = zone_peer.as_ref().is_some_and(|(_, url)| *url == endpoint);
+            self.is_outside_zone = client.zone.is_some() && !is_inside;
             self.has_worked = false;
             let end = match client.open(&self.request(), &endpoint).await {
                 Ok(response) => self.read(response, &endpoint).await,
                 Err(error) if self.is_unsupported(&error) => SubscriptionEnd::Unsupported,
                 Err(error) => SubscriptionEnd::Failed(error),
             };
-            let SubscriptionEnd::Failed(error) = end else { return end };
+            let error = match end {
+                SubscriptionEnd::Failed(error) => error,
+                SubscriptionEnd::ReturnsToZone => {
+                    attempts = client.attempts(retry_timeout);
+                    continue;
+                }
+                end => return end,
+            };
+            if let (Some(zone), Some(vertex), true) = (&client.zone, attempts.prefer, is_inside) {
+                zone.avoid(vertex);
+            }
             client.record_result(&endpoint, true, Some(&error));
             if self.has_worked {
                 // The retry timeout starts again.
@@ -132,7 +159,11 @@ impl SubscriptionReader {
             SubscriptionFormat::Frames => media::BATCH_STREAM,
             SubscriptionFormat::Events => media::EVENT_STREAM,
         };
-        ApiRequest::get(target).accept(format).accept_holes().headers(headers)
+        let request = ApiRequest::get(target).accept(format).accept_holes().headers(headers);
+        match &self.client.zone {
+            Some(zone) => zone.mark(request),
+            None => request,
+        }
     }
 
     /// Reads a subscription until its connection ends.
@@ -163,7 +194,14 @@ impl SubscriptionReader {
             if let Err(end) = self.forward(received, endpoint).await {
                 return end;
             }
+            if self.is_outside_zone && started.elapsed() >= WORKING_AFTER && self.has_zone_peer() {
+                return SubscriptionEnd::ReturnsToZone;
+            }
         }
+    }
+
+    fn has_zone_peer(&self) -> bool {
+        self.client.zone.as_ref().is_some_and(|zone| zone.peer(&self.client.inner.directory, None).is_some())
     }
 
     async fn forward(&mut self, received: Received, endpoint: &EndpointUrl) -> Result<(), SubscriptionEnd> {

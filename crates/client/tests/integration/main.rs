@@ -12,3 +12,4 @@ mod harness;
 mod producer;
 mod proxies;
 mod tokens;
+mod zones;

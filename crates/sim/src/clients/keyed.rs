@@ -40,6 +40,7 @@ impl KeyedContext<'_> {
             replica: None,
             leader: false,
             isolation: Default::default(),
+            may_lag: false,
         })
     }
 }

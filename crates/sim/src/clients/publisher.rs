@@ -128,6 +128,7 @@ pub(crate) fn pull(
         replica,
         leader: false,
         isolation: Default::default(),
+        may_lag: false,
     })
 }
 

@@ -55,6 +55,7 @@ fn pull(peer: &mut SinglePeer, from: StartPosition) -> Result<Answer, Error> {
         replica: None,
         leader: false,
         isolation: Default::default(),
+        may_lag: false,
     }))
 }
 

@@ -78,6 +78,7 @@ impl GroupClient {
             leader: false,
             skips_deleted: false,
             isolation: Default::default(),
+            may_lag: false,
         };
         let (mut messages, mut holes) = (Vec::new(), Vec::new());
         for DeadRun { first, end, dead } in runs {

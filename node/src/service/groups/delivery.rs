@@ -299,6 +299,7 @@ impl GroupClient {
             leader: false,
             skips_deleted: false,
             isolation: Default::default(),
+            may_lag: false,
         };
         let (mut batches, mut from, mut bytes) = (Vec::new(), run.first, 0);
         let source = (self.topic.id, partition, None);

@@ -68,6 +68,7 @@ pub(crate) async fn resolve_offsets(
         leader: true,
         skips_deleted,
         isolation: Default::default(),
+        may_lag: false,
     };
     let resolve = |partition| async move {
         match start_position(start, partition) {

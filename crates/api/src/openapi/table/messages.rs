@@ -153,6 +153,17 @@ fn pull() -> Endpoint {
             query("replica", of::<Label>(), "Read only from the replica at this vertex."),
             query("min_offset", of::<u64>(), "Read only from a replica that has committed this offset."),
             query(
+                "zone",
+                of::<String>(),
+                "Zone of the reader. A peer in another zone responds 307, with a peer of this zone in the header Location. The response may lack the newest messages.",
+            ),
+            parameter(
+                ParameterLocation::Header,
+                "Hcube-Zone",
+                of::<String>(),
+                "Like `zone`, but without a redirect: for clients that choose a peer in their zone themselves.",
+            ),
+            query(
                 "producer_time",
                 of::<bool>(),
                 "Add the time that a Kafka producer gave a message, as its header hcube-producer-time-ms. Binary frames of a pull contain such batches as they are stored.",
