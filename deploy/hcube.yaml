@@ -476,6 +476,10 @@ spec:
                   x-kubernetes-validations:
                     - message: allowedNamespaces.selector must be set if, and only if, from is Selector
                       rule: (self.from == 'Selector') == has(self.selector)
+                balanceByLoad:
+                  description: Whether leaders move away from a peer that is busy for minutes, and replicas from one whose disk fills first. Each move is an Event. The default is true.
+                  nullable: true
+                  type: boolean
                 deletionPolicy:
                   default: Retain
                   description: What happens to the volumes when the Hypercube is deleted. Retain keeps them, and a new Hypercube with the same name continues with all messages. Delete removes them.
@@ -1574,6 +1578,11 @@ spec:
                       - vertex
                     type: object
                   type: array
+                movesByLoad:
+                  description: Number of the moves of leaders and replicas that load has caused.
+                  minimum: 0.0
+                  nullable: true
+                  type: integer
                 observedGeneration:
                   description: The generation of the spec that this status describes.
                   format: int64

@@ -16,7 +16,7 @@ packages_reached_by() {
         case $path in
             Cargo.* | rust-toolchain.toml | clippy.toml | .cargo/*) sources+=('*') ;;
             README.md | docs/*) readers+=(hcube-{api,cli,compare,core,crd,node}) ;;
-            charts/* | deploy/*) readers+=(hcube-crd hcube-operator) ;;
+            charts/* | deploy/*) readers+=(hcube-{cli,crd,operator}) ;;
             demo/*) readers+=(hcube-cli hcube-verify) ;;
             *) sources+=("$path") ;;
         esac
@@ -57,12 +57,14 @@ stages_changed_by() {
 stages_reached_by() {
     case $1 in
         */tests/* | */benches/*) ;;
-        Cargo.* | crates/core/* | crates/log/* | crates/consensus/* | crates/broker/* | crates/coordinator/* | crates/storage/*)
-            echo simulation failpoints processes verify kubernetes
+        Cargo.* | rust-toolchain.toml | .cargo/* | crates/core/* | crates/log/* | crates/consensus/* | crates/broker/* \
+            | crates/coordinator/* | crates/storage/*)
+            echo simulation failpoints console processes verify packages kubernetes demo
             ;;
         crates/sim/* | node/console/*) ;;
         operator/* | crates/crd/*) echo kubernetes ;;
-        crates/* | node/* | cli/*) echo console processes verify kubernetes demo ;;
+        crates/* | node/* | cli/*) echo console processes verify packages kubernetes demo ;;
+        demo/*) echo demo ;;
         README.md | docs/* | charts/* | deploy/*) echo processes kubernetes ;;
         examples/*) echo processes ;;
     esac

@@ -14,6 +14,7 @@ mod changes;
 mod clients;
 mod draw;
 mod each_peer;
+pub mod load;
 mod members;
 pub mod plan;
 mod recovery;
@@ -76,9 +77,9 @@ pub async fn run(
             let administration = Administration::find(&admin, connection, forward).await?;
             recovery::run(&administration, &lost, metadata, accept_data_loss, output).await
         }
-        ClusterCommand::Set { replication, wait, admin } => {
+        ClusterCommand::Set { replication, balance_by_load, wait, admin } => {
             let administration = Administration::find(&admin, connection, forward).await?;
-            changes::set_replication(&administration, replication, wait, output).await
+            changes::set(&administration, replication, balance_by_load, wait, output).await
         }
     }
 }

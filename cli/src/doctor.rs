@@ -12,6 +12,7 @@ use crate::{k8s, local};
 
 mod endpoints;
 mod groups;
+mod load;
 mod machine;
 mod peers;
 mod topics;
@@ -32,6 +33,11 @@ struct Finding {
 impl Finding {
     fn good(check: &'static str, detail: impl Into<String>) -> Self {
         Self { check, ok: true, detail: detail.into(), next_step: None }
+    }
+
+    /// Nothing is broken, but something could be better.
+    fn advice(check: &'static str, detail: impl Into<String>, next_step: impl Into<String>) -> Self {
+        Self { ok: true, ..Self::problem(check, detail, next_step) }
     }
 
     fn problem(check: &'static str, detail: impl Into<String>, next_step: impl Into<String>) -> Self {
@@ -100,6 +106,7 @@ async fn check(connection: &Connection, findings: &mut Vec<Finding>) -> anyhow::
         findings.extend(groups::check(&client).await);
         findings.extend(topics::check(&client).await);
         findings.extend(transactions::check(&client).await);
+        findings.extend(load::check(&client).await);
     }
     Ok(())
 }
@@ -123,7 +130,12 @@ fn render(findings: &[Finding], output: &Output) -> String {
     let width = findings.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
     let mut text = String::new();
     for Finding { check, ok, detail, next_step } in findings {
-        let mark = output.pass_fail(*ok, if *ok { "ok     " } else { "problem" });
+        let word = match (ok, next_step) {
+            (true, None) => "ok     ",
+            (true, Some(_)) => "advice ",
+            (false, _) => "problem",
+        };
+        let mark = output.pass_fail(*ok, word);
         text.push_str(&format!("{mark}  {check:width$}  {detail}\n"));
         if let Some(next_step) = next_step {
             text.push_str(&format!("{:9}{:width$}  next: {next_step}\n", "", ""));

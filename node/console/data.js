@@ -28,6 +28,9 @@ export const topics = new Poll(async (_, last) => {
 /** The disks of the peers that respond. @type {Poll<import("./types.d.ts").Disk[]>} */
 export const disks = new Poll(async () => (await get("/v1/cluster/disks")).disks, 5);
 
+/** The load of the peers, and what has moved because of it. @type {Poll<import("./types.d.ts").Load>} */
+export const load = new Poll(() => get("/v1/cluster/load"), 10);
+
 /** Metrics of the peer that serves this page. @type {Poll<string>} */
 export const metrics = new Poll(async () => (await request("/metrics")).text(), 10);
 

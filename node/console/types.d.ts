@@ -63,6 +63,11 @@ export interface Plan {
   bytes_total: number;
 }
 
+export interface Load {
+  peers: { label: string; rate: { bytes_per_second: number; load: number } }[];
+  balancing: { enabled: boolean; moves: { number: number; time_ms: number; what: string; why: string }[] };
+}
+
 export interface Disk {
   label: string;
   message_bytes: number;

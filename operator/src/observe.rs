@@ -132,7 +132,9 @@ async fn cluster_view(
         }
         if let Ok(mut placement) = context.peers.cluster(peer).await {
             confirm_majorities(context, &mut placement, observed, peers).await;
-            return Some(ObservedCluster { members, cluster: placement });
+            let has_balancing = placement.feature_level >= hcube_core::feature::BALANCING;
+            let balancing = if has_balancing { context.peers.balancing(peer).await.ok() } else { None };
+            return Some(ObservedCluster { members, cluster: placement, balancing });
         }
     }
     None

@@ -9,6 +9,7 @@ use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
+use hcube_api::load::Balancing;
 use hcube_api::topics::{CreateTopic, MessageBytes, PatchTopic, TopicDetails, TopicSummary};
 use hcube_client::{Error, Name};
 use hcube_core::ids::{ClusterId, NodeId};
@@ -50,6 +51,7 @@ pub enum MemberChange {
     /// Permanently removes a drained member.
     Remove(NodeId, ClusterId),
     SetReplication(ClusterId, u8),
+    SetBalancing(ClusterId, bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +76,7 @@ pub trait PeerClient: Send + Sync {
     fn identity<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PeerIdentity, Error>>;
     fn members<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Members, Error>>;
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>>;
+    fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>>;
     fn change_members<'a>(
         &'a self,
         peer: &'a PeerEndpoint,

@@ -132,6 +132,9 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
     next.conditions =
         conditions::merge(&before.conditions, &drafts, hypercube.metadata.generation, &crate::context::now());
     status::patch(context, hypercube, &next).await?;
+    if let Some(balancing) = observed.view.as_ref().and_then(|view| view.balancing.as_ref()) {
+        context.events.moves_by_load(hypercube, balancing).await;
+    }
     let is_true = |condition| conditions::status(&next.conditions, condition) == Some(true);
     let (ready, stalled) = (is_true(conditions::READY), is_true(conditions::STALLED));
     context.metrics.set_hypercube(&names.namespace, &names.name, ready, stalled, next.replicas);

@@ -65,6 +65,8 @@ pub(crate) fn compute(
         status.replication_factor = Some(view.cluster.replication);
         status.members = members(input, view);
         status.slots = Some(slots(view));
+        let last_move = view.balancing.as_ref().and_then(|balancing| balancing.moves.last());
+        status.moves_by_load = last_move.map(|change| change.number).max(before.moves_by_load);
     } else {
         for member in &mut status.members {
             if !input.observed.is_ready(member.vertex) {

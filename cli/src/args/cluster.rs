@@ -115,10 +115,14 @@ pub enum ClusterCommand {
         admin: AdminArgs,
     },
     /// Change the settings of the hypercube
+    #[command(group = ArgGroup::new("settings").required(true).multiple(true))]
     Set {
         /// Replicas of every message: 1, 3, 5 or 7
-        #[arg(long, value_name = "R", value_parser = parse_replication)]
-        replication: u8,
+        #[arg(long, value_name = "R", value_parser = parse_replication, group = "settings")]
+        replication: Option<u8>,
+        /// Whether leaders move away from busy peers, and replicas from disks that fill first
+        #[arg(long, value_name = "on|off", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true, group = "settings")]
+        balance_by_load: Option<bool>,
         #[command(flatten)]
         wait: WaitArgs,
         #[command(flatten)]

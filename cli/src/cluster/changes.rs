@@ -62,15 +62,21 @@ pub async fn rebalance(
     show_rebalance(administration, output).await
 }
 
-/// Changes the number of replicas of every message.
-pub async fn set_replication(
+/// Changes the number of replicas of every message, and whether the load is balanced.
+pub async fn set(
     administration: &Administration,
-    replication: u8,
+    replication: Option<u8>,
+    balance_by_load: Option<bool>,
     wait: WaitArgs,
     output: &Output,
 ) -> anyhow::Result<()> {
     let cluster = administration.cluster();
     let admins = administration.admins();
+    if let Some(enabled) = balance_by_load {
+        admins.call(async |admin| admin.set_balancing(cluster, enabled).await).await?;
+        output.info(format_args!("balancing by load: {}", if enabled { "on" } else { "off" }));
+    }
+    let Some(replication) = replication else { return show_rebalance(administration, output).await };
     let changed = admins.call(async |admin| admin.set_replication(cluster, replication).await).await?;
     output.info(format_args!("replicas of every message: {replication}"));
     if !wait.no_wait {

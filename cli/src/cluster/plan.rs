@@ -1,10 +1,23 @@
 //! `hcube cluster plan`. The peers compute the plan with the same function that carries it out.
 
-use hcube_api::cluster::{Plan, PlanQuery};
+use hcube_api::cluster::{Plan, PlanQuery, PlannedMove};
 use hcube_api::label::Label;
+use hcube_api::load::ClusterLoad;
 use hcube_cli_common::output::{Output, Table, counted, grouped};
 use hcube_cli_common::route::joined;
 use hcube_client::Client;
+use serde::Serialize;
+
+use super::load;
+
+/// JSON output.
+#[derive(Debug, Serialize)]
+struct PlanWithLoad {
+    #[serde(flatten)]
+    plan: Plan,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load: Option<ClusterLoad>,
+}
 
 /// Requests the plan and prints it.
 pub async fn run(
@@ -14,7 +27,13 @@ pub async fn run(
     output: &Output,
 ) -> anyhow::Result<()> {
     let plan = client.plan(&PlanQuery { peers, replication }).await?;
-    if output.is_json() { output.json(&plan) } else { show(&plan, output) }
+    // The load is that of today's peers.
+    let load = if (peers, replication) == (None, None) { load::request(client).await? } else { None };
+    if output.is_json() {
+        return output.json(&PlanWithLoad { plan, load });
+    }
+    show(&plan, output)?;
+    load.map_or(Ok(()), |load| load::show(&load, output))
 }
 
 /// Prints a plan as text.
@@ -53,7 +72,7 @@ fn headline(plan: &Plan) -> String {
 }
 
 fn moves(plan: &Plan) -> Table {
-    let mut table = Table::new(["slot", "add", "remove", "leader", "bytes"]);
+    let mut table = Table::new(["slot", "add", "remove", "leader", "bytes", "why"]);
     for step in &plan.moves {
         table.row([
             step.slot.to_string(),
@@ -61,14 +80,28 @@ fn moves(plan: &Plan) -> Table {
             joined(&step.remove, " "),
             step.leader.as_ref().map_or_else(|| "unchanged".to_owned(), ToString::to_string),
             step.bytes.map_or_else(|| "-".to_owned(), grouped),
+            reason(plan, step).to_owned(),
         ]);
     }
     table
 }
 
+fn reason(plan: &Plan, step: &PlannedMove) -> &'static str {
+    if step.remove.iter().any(|label| step.add.contains(label)) {
+        "a disk was replaced"
+    } else if step.add.len() != step.remove.len() {
+        "the number of replicas changes"
+    } else if step.remove.iter().any(|label| label.vertex().0 >= plan.peers) {
+        "a peer leaves"
+    } else if step.add.is_empty() {
+        "to spread the leaders"
+    } else {
+        "to spread the replicas over the peers that stay"
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use hcube_api::cluster::PlannedMove;
     use hcube_core::ids::{Slot, Vertex};
 
     use super::*;
@@ -100,5 +133,13 @@ mod tests {
         assert!(text.contains("edges removed: none\n"), "{text}");
         assert!(text.contains("2 replicas to copy: 1,234 bytes, without 1 slot of"), "{text}");
         assert!(moves(&plan).render(false).contains("1,234"));
+        let reason_of = |add: &[u16], remove: &[u16]| {
+            let [add, remove] = [add, remove].map(|all| all.iter().copied().map(label).collect());
+            reason(&plan, &PlannedMove { add, remove, ..step(0, None) })
+        };
+        assert_eq!(reason_of(&[1], &[3]), "a peer leaves");
+        assert_eq!(reason_of(&[1], &[1]), "a disk was replaced");
+        assert_eq!(reason_of(&[1, 2], &[]), "the number of replicas changes");
+        assert_eq!(reason_of(&[], &[]), "to spread the leaders");
     }
 }

@@ -15,6 +15,7 @@ pub mod json;
 pub mod kafka_groups;
 pub mod keys;
 pub mod label;
+pub mod load;
 pub mod media;
 pub mod messages;
 pub mod oauth;

@@ -55,6 +55,8 @@ pub const KAFKA_COMMITS: &str = "/v1/kafka-commits";
 pub const KAFKA_COMMIT: &str = "/v1/topics/{topic}/kafka-commits";
 /// Members, slots and edges of the hypercube. On the administration port: its settings.
 pub const CLUSTER: &str = "/v1/cluster";
+/// Load of the members and of the busiest partitions.
+pub const LOAD: &str = "/v1/cluster/load";
 /// Disks of the members.
 pub const DISKS: &str = "/v1/cluster/disks";
 /// Replica moves that another number of peers or replicas would cause.
@@ -101,6 +103,8 @@ pub const BLOCK: &str = "/v1/access/block";
 pub const UNBLOCK: &str = "/v1/access/unblock";
 /// Administration port: number of read replicas of a topic.
 pub const READ_REPLICAS: &str = "/v1/topics/{topic}/read-replicas";
+/// Balancing by load.
+pub const BALANCING: &str = "/v1/balancing";
 
 // Names consist of characters that need no percent-encoding in a path.
 

@@ -246,7 +246,7 @@ impl SlotStateMachine {
     ) -> Applied {
         self.expire_producers(timestamp_ms);
         let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
-        let batch = Batch::parse(batch.clone()).expect("the leader validated the batch");
+        let batch = Batch::parse_stored(batch.clone()).expect("the leader validated the batch");
         // The leader has checked the sequence against the whole log. A duplicate here would be a bug.
         let admission = partition.admit(&batch);
         assert!(!matches!(admission, Admission::Duplicate(_)), "duplicate batch in the log");

@@ -29,7 +29,7 @@ pub fn next_step(code: Code) -> &'static str {
             "free space on the disks of the peers, or delete old messages with `hcube topic alter TOPIC --retention-age`"
         }
         Code::LimitReached => {
-            "delete what is not used any more: see `hcube topic list` and `hcube group list`"
+            "delete what is not used any more: see `hcube topic list` and `hcube group list`; idle transactional IDs expire by themselves"
         }
         Code::SequenceGap | Code::UnknownProducer => {
             "publish with a new registration: `hcube publisher register`"

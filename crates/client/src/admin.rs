@@ -6,6 +6,7 @@ use hcube_api::admin::{
     ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
 };
 use hcube_api::cluster::Rebalance;
+use hcube_api::load::{Balancing, SetBalancing};
 use hcube_api::paths;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::topic::Name;
@@ -131,6 +132,23 @@ impl Admin {
     /// See [`Error`].
     pub async fn set_paused(&self, cluster: ClusterId, paused: bool) -> Result<Rebalance, Error> {
         self.patch(&PatchCluster { cluster_id: cluster, replication: None, paused: Some(paused) }).await
+    }
+
+    /// Returns whether balancing by load is on, and its last moves.
+    ///
+    /// # Errors
+    /// `not-found` from older versions; see [`Error`].
+    pub async fn balancing(&self) -> Result<Balancing, Error> {
+        self.client.execute(&ApiRequest::get(paths::BALANCING)).await?.json()
+    }
+
+    /// Turns balancing by load on or off.
+    ///
+    /// # Errors
+    /// `not-ready` below feature level 3; see [`Error`].
+    pub async fn set_balancing(&self, cluster: ClusterId, enabled: bool) -> Result<Balancing, Error> {
+        let body = SetBalancing { cluster_id: cluster, enabled };
+        self.client.execute(&ApiRequest::new(Method::PUT, paths::BALANCING).json(&body)).await?.json()
     }
 
     async fn patch(&self, patch: &PatchCluster) -> Result<Rebalance, Error> {

@@ -119,11 +119,13 @@ pub enum Failpoint {
     TimeoutKeepsEpoch,
     /// A repeated end of a transaction is refused after the epoch has changed.
     PreviousProducerForgotten,
+    /// A move by load is judged by the last minutes alone.
+    EarlierLoadIgnored,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -180,6 +182,7 @@ impl Failpoint {
         Self::GrantSurvivesEnd,
         Self::TimeoutKeepsEpoch,
         Self::PreviousProducerForgotten,
+        Self::EarlierLoadIgnored,
     ];
 }
 

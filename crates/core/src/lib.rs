@@ -14,6 +14,7 @@ pub mod feature;
 pub mod ids;
 pub mod key;
 pub mod limits;
+pub mod load;
 pub mod meta;
 pub mod placement;
 pub mod record;

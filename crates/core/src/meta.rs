@@ -3,6 +3,7 @@
 //! Every peer has a copy. It starts from the [`genesis`] state and applies the log of the metadata shard.
 
 mod annotations;
+mod balancing;
 pub mod change;
 pub mod command;
 mod placement;
@@ -27,6 +28,7 @@ use crate::placement::{Candidate, NodeStatus, PlanError, metadata_voters, plan};
 use crate::topic::{Name, Retention};
 
 pub use annotations::Annotations;
+pub use balancing::{BalancingState, LoadKind, LoadMove, LoadStep};
 pub use change::{Change, ChangeError, Changed, MemberAddresses, NewMember};
 pub use command::MetaCommand;
 pub use placement::{Placement, Replica};
@@ -140,6 +142,8 @@ pub struct Meta {
     pub retired: BTreeMap<Incarnation, NodeId>,
     /// Whether replica moves are paused.
     pub paused: bool,
+    /// Balancing by load.
+    pub balancing: BalancingState,
     /// Forced recoveries, oldest first.
     pub losses: Vec<Loss>,
     /// Number of read replicas by topic. Topics without read replicas are omitted.
@@ -260,6 +264,7 @@ pub fn genesis(
         lost: BTreeMap::new(),
         retired: BTreeMap::new(),
         paused: false,
+        balancing: BalancingState::default(),
         losses: Vec::new(),
         read_replicas: BTreeMap::new(),
         metadata,

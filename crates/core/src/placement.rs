@@ -6,22 +6,29 @@
 //! 2. Replicas are spread over the zones as evenly as the zone sizes allow, so that no zone has a majority if
 //!    possible.
 //! 3. Replicas and leaders are balanced over the peers.
-//! 4. Few replicas move.
-//! 5. Replicas are close to the slot's [home vertex](crate::cube::Cube::home).
+//! 4. Few replicas move: at most a quarter more than the goals above need.
+//! 5. Every run of neighbouring slots is balanced too, because that is what a topic is.
+//! 6. Replicas are close to the slot's [home vertex](crate::cube::Cube::home).
+//!
+//! A placement that meets the first three goals stays as it is. So the planner never undoes a move by [load](crate::load).
 //!
 //! Planning is a pure function. Previews and the [rebalancer](crate::meta::rebalancer) use the same one.
 
 mod balance;
+mod crowding;
 mod draft;
 mod leaders;
 mod moves;
 mod problem;
 mod read_replicas;
+mod rota;
+mod runs;
 mod spread;
 
 pub use moves::{Move, diff};
 use problem::PlacementProblem;
 pub use read_replicas::place_read_replicas;
+use rota::Rota;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeId, Slot, Vertex};
@@ -97,6 +104,9 @@ pub enum PlanError {
 /// Maximum number of voters in the metadata shard.
 const METADATA_VOTERS_MAX: u8 = 5;
 
+/// With more peers, runs of slots are not evened out: the search would take too long.
+const ROTA_HOSTS_MAX: usize = 128;
+
 /// The actual number of replicas: the largest odd number that exceeds neither `wanted` nor `peers`.
 #[must_use]
 pub fn effective_replication(wanted: u8, peers: usize) -> u8 {
@@ -154,8 +164,25 @@ fn place(
         return Err(PlanError::CurrentSlots { slots, found: current.len() });
     }
     let problem = PlacementProblem::new(candidates, slots, want, current)?;
-    let draft = balance::balance(&problem);
-    Ok(leaders::assign(&problem, &draft, current))
+    let mut draft = balance::balance(&problem);
+    let nearest = leaders::assignments(&draft, &leaders::kept(&draft, current));
+    let moves = diff(current, &nearest);
+    if moves.is_empty() || !(2..=ROTA_HOSTS_MAX).contains(&problem.hosts.len()) {
+        return Ok(nearest);
+    }
+    let rota = Rota::fitting(&draft);
+    let copies: usize = moves.iter().map(|step| step.add.len()).sum();
+    if moves.iter().any(|step| !step.add.is_empty() || !step.remove.is_empty()) {
+        // The repair of a lost replica does not wait for other copies.
+        let extra = if has_lost_replicas(candidates, current) { 0 } else { copies / 4 };
+        runs::spread_replicas(&mut draft, &rota, extra);
+    }
+    Ok(leaders::assignments(&draft, &leaders::in_turns(&draft, &rota)))
+}
+
+fn has_lost_replicas(candidates: &[Candidate], current: &[Assignment]) -> bool {
+    let has_disk = |node: &NodeId| candidates.iter().any(|c| c.node == *node && c.status != NodeStatus::Dead);
+    !current.iter().flat_map(|assignment| &assignment.replicas).all(has_disk)
 }
 
 /// Counts the distinct vertices of candidates whose status matches.

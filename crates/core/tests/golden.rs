@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use hcube_core::cube::Cube;
-use hcube_core::ids::{Incarnation, NodeId, ReplicaId, ShardId, Vertex};
-use hcube_core::meta::{Change, MemberAddresses, MetaCommand, NewMember};
+use hcube_core::ids::{Incarnation, NodeId, ReplicaId, ShardId, Slot, Vertex};
+use hcube_core::meta::{Change, LoadKind, LoadMove, LoadStep, MemberAddresses, MetaCommand, NewMember};
 use hcube_core::placement::{Assignment, Candidate, NodeStatus, diff, metadata_voters, plan};
 use hcube_core::topic::{Name, partition_of, slot_of};
 use xxhash_rust::xxh3::xxh3_64;
@@ -233,6 +233,19 @@ fn changes_of_members_and_placement_are_encoded_as_recorded() {
         Change::RecoverMetadata { survivor: node, lost: vec![NodeId(8)] },
         Change::RaiseLevel { level: 2 },
         Change::SetAddresses(moved),
+        Change::SetBalancing { is_on: false },
+        Change::MoveByLoad {
+            epoch: version,
+            change: LoadMove {
+                kind: LoadKind::Disk,
+                vertex: Vertex(5),
+                steps: vec![LoadStep { slot: Slot(2), from: Vertex(5), to: Vertex(1) }],
+                before: 900,
+                after: 800,
+                mean: 700,
+                time_ms: 6,
+            },
+        },
     ];
     let mut text = "# Each change as a command in the log of the metadata group, in hexadecimal\n".to_owned();
     for change in changes {

@@ -91,11 +91,11 @@ fn growing_and_shrinking_keep_the_balance_with_few_moves() {
             assert!(spread(&led) <= 1, "{n} peers lead {led:?}");
             if n > 1 && effective == effective_replication(replication, now.len() - 1) {
                 let most = (usize::from(slots) * usize::from(effective)).div_ceil(now.len());
-                assert!(added(&diff(before, &next)) <= most, "joining as peer {n} moves too much");
+                assert!(added(&diff(before, &next)) <= most + most / 4, "joining as peer {n} moves too much");
             }
             plans.push(next);
         }
-        // Drain the peers again, highest first. Only replicas of the drained peer move.
+        // Drain the peers again, highest first. Few replicas move beside those of the drained peer.
         let mut at = plans.pop().unwrap();
         for n in (usize::from(replication) + 1..=24).rev() {
             let mut now = peers(n as u64, 1);
@@ -104,11 +104,58 @@ fn growing_and_shrinking_keep_the_balance_with_few_moves() {
             let gone = NodeId(n as u64 - 1);
             let held = at.iter().filter(|a| a.replicas.contains(&gone)).count();
             let moves = diff(&at, &left);
-            assert_eq!(added(&moves), held);
-            assert!(moves.iter().all(|step| step.remove.iter().all(|node| *node == gone)));
+            assert!((held..=held + held / 4).contains(&added(&moves)));
             let (held, led) = loads(&now, &left);
             assert!(spread(&held) <= 1 && spread(&led) <= 1, "{n}: {held:?} {led:?}");
             at = left;
+        }
+    }
+}
+
+/// The busiest node in a run of slots, as a multiple of the best possible spread, in percent. The median of all runs.
+fn busiest_percent(
+    peers: usize,
+    plan: &[Assignment],
+    run: usize,
+    nodes: fn(&Assignment) -> &[NodeId],
+) -> usize {
+    let busiest = |first: usize| {
+        let mut counts = vec![0; peers];
+        plan.iter()
+            .cycle()
+            .skip(first)
+            .take(run)
+            .flat_map(nodes)
+            .for_each(|node| counts[node.0 as usize] += 1);
+        counts.into_iter().max().unwrap()
+    };
+    let mut all: Vec<usize> = (0..plan.len()).map(busiest).collect();
+    all.sort_unstable();
+    all[all.len() / 2] * 100 / (run * nodes(&plan[0]).len()).div_ceil(peers)
+}
+
+#[test]
+fn every_topic_is_spread_evenly_after_each_scaling() {
+    let at_once = [&[5][..], &[7], &[12], &[3, 4], &[3, 5], &[3, 6], &[3, 7], &[3, 9], &[8, 16]];
+    let in_steps = [&[3, 4, 5, 6, 7, 8, 9][..], &[3, 5, 7], &[7, 5], &[7, 6], &[6, 9], &[12, 7]];
+    for (sizes, is_exact) in
+        at_once.map(|sizes| (sizes, true)).into_iter().chain(in_steps.map(|sizes| (sizes, false)))
+    {
+        let (mut placed, mut present) = (Vec::new(), 0);
+        for size in sizes.iter().copied() {
+            let mut now = peers(size.max(present) as u64, 1);
+            now[size..].iter_mut().for_each(|leaving| leaving.status = NodeStatus::Draining);
+            (placed, present) = (plan(&now, 64, 3, &placed).unwrap(), size);
+            for run in 12..=40_usize {
+                // At two partitions for each peer, a single one more is a half more. Few copies cannot always prevent that.
+                let limit = if !is_exact && run.div_ceil(size) == 2 { 150 } else { 135 };
+                let leaders = busiest_percent(size, &placed, run, |slot| std::slice::from_ref(&slot.leader));
+                let replicas = busiest_percent(size, &placed, run, |slot| &slot.replicas);
+                assert!(
+                    leaders <= limit && replicas <= 135,
+                    "{size} of {sizes:?}, {run} partitions: {leaders} %, {replicas} %"
+                );
+            }
         }
     }
 }

@@ -131,6 +131,10 @@ pub struct HypercubeSpec {
     #[serde(default = "replication_default")]
     #[schemars(extend("enum" = [1, 3, 5, 7]))]
     pub replication_factor: u8,
+    /// Whether leaders move away from a peer that is busy for minutes, and replicas from one whose disk fills first. Each move is an
+    /// Event. The default is true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance_by_load: Option<bool>,
     /// Image of the peers. The default is an option of the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]

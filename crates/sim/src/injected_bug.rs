@@ -81,6 +81,12 @@ impl InjectedBug {
         )
     }
 
+    /// Whether the bug only shows when leaders move by load.
+    #[must_use]
+    pub fn needs_load(self) -> bool {
+        self.failpoint() == Some(Failpoint::EarlierLoadIgnored)
+    }
+
     /// All bugs.
     #[must_use]
     pub fn all() -> Vec<Self> {

@@ -4,6 +4,7 @@
 //! invariants are checked. The same seed produces exactly the same events, see [`RunReport::trace`].
 
 mod admin;
+mod balancing;
 mod clients;
 mod convergence;
 mod counters;
@@ -22,6 +23,7 @@ mod scenario;
 mod simulation;
 mod streams;
 
+pub use balancing::run_balanced;
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
 pub use report::{CompactionReport, RunReport, TransactionReport};

@@ -156,6 +156,16 @@ fn acknowledged_records_survive_all_faults() {
     }
 }
 
+/// Prints how often each kind of event has happened. Without one of them, the runs are no evidence.
+#[allow(clippy::print_stdout, reason = "clippy only excuses functions marked as tests")]
+fn assert_all_happened(title: &str, seeds: usize, counts: &[(&str, u64)]) {
+    let listed: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
+    println!("{title}: {seeds} seeds; {}", listed.join(", "));
+    for (name, count) in counts {
+        assert!(*count > 0, "there were no {name}");
+    }
+}
+
 #[test]
 fn compacted_topics_keep_their_tables_under_all_faults() {
     let reports = run_all(seeds() / 2, run_compacted);
@@ -169,11 +179,7 @@ fn compacted_topics_keep_their_tables_under_all_faults() {
         ("crashes", sum(|r| r.events.crashes)),
         ("full disks", sum(|r| r.events.full)),
     ];
-    let listed = counts.map(|(name, count)| format!("{count} {name}"));
-    println!("compaction: {} seeds; {}", reports.len(), listed.join(", "));
-    for (name, count) in counts {
-        assert!(count > 0, "there were no {name}");
-    }
+    assert_all_happened("compaction", reports.len(), &counts);
 }
 
 #[test]
@@ -189,11 +195,7 @@ fn transactions_are_atomic_under_all_faults() {
         ("crashes", sum(|r| r.events.crashes)),
         ("full disks", sum(|r| r.events.full)),
     ];
-    let listed = counts.map(|(name, count)| format!("{count} {name}"));
-    println!("transactions: {} seeds; {}", reports.len(), listed.join(", "));
-    for (name, count) in counts {
-        assert!(count > 0, "there were no {name}");
-    }
+    assert_all_happened("transactions", reports.len(), &counts);
 }
 
 #[test]
@@ -208,4 +210,10 @@ fn runs_are_reproducible() {
         run(&Scenario::from_seed(0)).trace,
         run(&Scenario { seed: 8, ..Scenario::from_seed(0) }).trace
     );
+}
+
+#[test]
+fn moves_by_load_lower_the_peak_and_end() {
+    let moves = run_all(seeds().div_ceil(20), hcube_sim::run_balanced);
+    println!("balancing: {} seeds, {} moves", moves.len(), moves.iter().sum::<u64>());
 }

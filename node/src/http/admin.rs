@@ -111,6 +111,8 @@ async fn dispatch(
             let name = endpoint.names.first().ok_or_else(not_found)?;
             service.set_read_replicas(name, &body().await?.bytes).await
         }
+        Operation::DescribeBalancing => Ok(service.balancing()),
+        Operation::SetBalancing => service.set_balancing(&body().await?.bytes).await,
         Operation::ListAccess => Ok(service.access_rules()),
         Operation::SetAccessPolicy => service.set_access_policy(&body().await?.bytes).await,
         Operation::PutToken => {

@@ -255,6 +255,7 @@ async fn dispatch(
         Operation::DescribeCluster => {
             cluster::describe(context.service, broker, context.parts.uri.query()).await
         }
+        Operation::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).await)),
         Operation::ListDisks => Ok(usage::disks(broker).await),
         Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).await,
         Operation::FindRoute => cluster::route(broker, context.name(), context.parts.uri.query()).await,
@@ -284,6 +285,8 @@ async fn dispatch(
         | Operation::PutToken
         | Operation::RemoveToken
         | Operation::Block
+        | Operation::DescribeBalancing
+        | Operation::SetBalancing
         | Operation::Unblock => Err(Problem::new(Code::NotFound, "this path does not exist")),
     };
     response.map_err(ServeError::from)

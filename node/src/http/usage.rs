@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_api::Problem;
 use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerDisk, TopicSize};
-use hcube_api::{Code, Problem};
 use hcube_broker::request::OpenRun;
 use hcube_broker::{Answer, Request};
 use hcube_core::feature;
@@ -66,13 +66,7 @@ pub(super) async fn disks(broker: &BrokerClient) -> Response {
 /// `GET /v1/topics/{topic}/groups/{group}/deliveries`
 pub(super) async fn deliveries(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
     let list = |client: Arc<GroupClient>| async move {
-        let (level, needed) = (broker.handle.meta().feature_level, feature::USAGE_REPORTS);
-        if level < needed {
-            let detail = format!(
-                "this needs feature level {needed}, but the hypercube has {level}; finish its upgrade"
-            );
-            return Err(Problem::new(Code::NotReady, detail));
-        }
+        broker.require_level(feature::USAGE_REPORTS)?;
         let partitions = (0..client.topic.partitions).map(|partition| in_partition(&client, partition));
         let partitions: Vec<_> = partitions.collect();
         let mut list = DeliveryList::default();
@@ -100,7 +94,7 @@ async fn in_partition(client: &GroupClient, partition: u16) -> Result<Vec<OpenDe
     }
 }
 
-fn respond(broker: &BrokerClient, body: &impl Serialize) -> Response {
+pub(super) fn respond(broker: &BrokerClient, body: &impl Serialize) -> Response {
     let view = broker.view();
     let mut response = response::json(StatusCode::OK, body);
     response::set_path(&mut response, &[view.status.vertex], view.dimension);

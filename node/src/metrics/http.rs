@@ -171,6 +171,9 @@ pub(crate) fn operation_label(operation: Operation) -> &'static str {
         Operation::RemoveToken => "remove-token",
         Operation::Block => "block",
         Operation::Unblock => "unblock",
+        Operation::MeasureLoad => "measure-load",
+        Operation::DescribeBalancing => "describe-balancing",
+        Operation::SetBalancing => "set-balancing",
     }
 }
 

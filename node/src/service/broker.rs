@@ -92,6 +92,17 @@ impl BrokerClient {
         stream::iter(nodes.into_iter().map(send)).buffer_unordered(NODE_CONCURRENCY).collect().await
     }
 
+    /// Refuses what needs a higher feature level than the hypercube has.
+    pub fn require_level(&self, needed: u32) -> Result<(), Problem> {
+        let level = self.handle.meta().feature_level;
+        if level >= needed {
+            return Ok(());
+        }
+        let detail =
+            format!("this needs feature level {needed}, but the hypercube has {level}; finish its upgrade");
+        Err(Problem::new(Code::NotReady, detail))
+    }
+
     /// The slots of each of these nodes, or `None` if it does not respond in time.
     pub async fn slot_statuses(&self, nodes: BTreeSet<NodeId>) -> BTreeMap<NodeId, Option<Vec<SlotStatus>>> {
         let slots = |answer| if let Answer::NodeStatus(slots) = answer { Some(slots) } else { None };

@@ -43,6 +43,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListDisks
+        | Op::MeasureLoad
         | Op::PublishAtomically
         | Op::ListTransactions
         | Op::ListKafkaGroups
@@ -84,6 +85,8 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::AlterCluster
         | Op::UnsafeRecover
         | Op::SetReadReplicas
+        | Op::DescribeBalancing
+        | Op::SetBalancing
         | Op::ListAccess
         | Op::SetAccessPolicy
         | Op::PutToken

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use hcube_api::load::Balancing;
 use hcube_crd::Hypercube;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
@@ -28,6 +29,14 @@ impl EventPublisher {
                 .collect();
             let note = messages.into_iter().collect::<Vec<_>>().join("; ");
             self.warning(hypercube, reason, note).await;
+        }
+    }
+
+    /// Publishes the moves by load that the status does not count yet.
+    pub async fn moves_by_load(&self, hypercube: &Hypercube, balancing: &Balancing) {
+        let known = hypercube.status.as_ref().and_then(|status| status.moves_by_load).unwrap_or_default();
+        for change in balancing.moves.iter().filter(|change| change.number > known) {
+            self.normal(hypercube, "MovedByLoad", format!("{}: {}", change.what, change.why)).await;
         }
     }
 

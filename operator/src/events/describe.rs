@@ -24,6 +24,9 @@ pub(crate) fn action(action: &PlanAction, names: &ObjectNames) -> (&'static str,
         PlanAction::SetReplication { replication } => {
             ("ReplicationSet", format!("set the replication factor to {replication}"))
         }
+        PlanAction::SetBalancing { enabled } => {
+            ("BalancingSet", format!("turned balancing by load {}", if *enabled { "on" } else { "off" }))
+        }
         PlanAction::Add { ordinal, replaces: Some(node), .. } => {
             ("Replaced", format!("{} replaces node {node}, whose volume was lost", pod(ordinal)))
         }

@@ -50,9 +50,10 @@ pub(super) async fn run(
             record.bootstrapped = true;
             Ok(())
         }
-        PlanAction::SetReplication { .. } | PlanAction::Drain { .. } | PlanAction::CancelDrain { .. } => {
-            change_members(context, input, peers, action).await
-        }
+        PlanAction::SetReplication { .. }
+        | PlanAction::SetBalancing { .. }
+        | PlanAction::Drain { .. }
+        | PlanAction::CancelDrain { .. } => change_members(context, input, peers, action).await,
         PlanAction::Add { ordinal, .. } => {
             // Annotate the claim before the peer joins. The volume of a claim without the annotation never held data.
             if input.observed.claims.get(ordinal).is_some_and(|claim| !claim.joined) {
@@ -120,6 +121,7 @@ fn member_change(input: PlanInput<'_>, action: &PlanAction) -> Option<MemberChan
             replication: input.spec.replication_factor,
             founders: members.clone(),
         }),
+        PlanAction::SetBalancing { enabled } => MemberChange::SetBalancing(cluster, *enabled),
         PlanAction::SetReplication { replication } => MemberChange::SetReplication(cluster, *replication),
         PlanAction::Add { ordinal, incarnation, zone, replaces } => MemberChange::Add(AddMember {
             cluster_id: cluster,

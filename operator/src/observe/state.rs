@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_api::admin::{MemberStatus, Members, PeerIdentity};
 use hcube_api::cluster::{Cluster, SlotPlacement};
+use hcube_api::load::Balancing;
 use hcube_core::ids::NodeId;
 use hcube_crd::Amount;
 
@@ -92,6 +93,8 @@ pub enum IdentityReply {
 pub struct ObservedCluster {
     pub members: Members,
     pub cluster: Cluster,
+    /// `None` if it is unknown, and below the feature level that it needs.
+    pub balancing: Option<Balancing>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

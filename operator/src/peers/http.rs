@@ -13,6 +13,7 @@ use hcube_api::admin::{Members, PeerIdentity};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
+use hcube_api::load::Balancing;
 use hcube_api::topics::{TopicDetails, TopicPatch, TopicSummary};
 use hcube_client::{Admin, Client, ClientBuilder, Error, Name};
 
@@ -38,6 +39,10 @@ impl PeerClient for HttpPeerClient {
 
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>> {
         with_client(peer, READ_TIMEOUT, |client| async move { client.cluster().await }.boxed()).boxed()
+    }
+
+    fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>> {
+        with_admin(peer, READ_TIMEOUT, |admin| async move { admin.balancing().await }.boxed()).boxed()
     }
 
     fn change_members<'a>(
@@ -124,6 +129,9 @@ async fn send_member_change(admin: &Admin, change: &MemberChange) -> Result<(), 
         MemberChange::Drain(node, cluster) => admin.drain(*node, *cluster).await.map(drop),
         MemberChange::CancelDrain(node, cluster) => admin.cancel_drain(*node, *cluster).await.map(drop),
         MemberChange::Remove(node, cluster) => admin.remove(*node, *cluster).await.map(drop),
+        MemberChange::SetBalancing(cluster, enabled) => {
+            admin.set_balancing(*cluster, *enabled).await.map(drop)
+        }
         MemberChange::SetReplication(cluster, replication) => {
             admin.set_replication(*cluster, *replication).await.map(drop)
         }

@@ -25,6 +25,9 @@ pub enum PlanAction {
     SetReplication {
         replication: u8,
     },
+    SetBalancing {
+        enabled: bool,
+    },
     /// Add a peer to the cluster.
     Add {
         ordinal: u16,

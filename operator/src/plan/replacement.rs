@@ -80,11 +80,15 @@ fn check_volume(identity: &PeerIdentity, member: &MemberStatus, cluster: Cluster
     }
 }
 
-/// Applies a new replication factor. Reports a changed number of slots, which is fixed at the bootstrap.
+/// Applies the replication factor and balancing by load. Reports a changed number of slots, which is fixed at the bootstrap.
 fn check_cluster_settings(input: PlanInput<'_>, view: &ObservedCluster, plan: &mut ReconcilePlan) {
     let replication = input.spec.replication_factor;
     if view.cluster.replication != replication {
         plan.act(PlanAction::SetReplication { replication });
+    }
+    let enabled = input.spec.balance_by_load.unwrap_or(true);
+    if view.balancing.as_ref().is_some_and(|balancing| balancing.enabled != enabled) {
+        plan.act(PlanAction::SetBalancing { enabled });
     }
     let slots = view.cluster.slots.len();
     if slots != usize::from(input.spec.slots) {

@@ -133,7 +133,8 @@ fn documented_helm_lines_work_and_definitions_outlive_the_release() {
 /// for ever. A deletion in the foreground ends only when the collector watches Hypercubes.
 fn wait_for_garbage_collector(namespace: &Namespace) {
     namespace.apply(&[resource("probe", &json!({ "paused": true }))]);
-    let _ = namespace.kubectl(&["delete", "hypercube", "probe", "--cascade=foreground", "--timeout=100s"]).ok();
+    let _ =
+        namespace.kubectl(&["delete", "hypercube", "probe", "--cascade=foreground", "--timeout=100s"]).ok();
 }
 
 /// Waits until an operator owns a Hypercube.

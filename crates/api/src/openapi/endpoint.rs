@@ -91,6 +91,8 @@ pub enum Operation {
     FindRoute,
     /// `GET /v1/cluster/disks`
     ListDisks,
+    /// `GET /v1/cluster/load`
+    MeasureLoad,
     /// `GET /v1/cluster/plan`
     PlanCluster,
     /// `GET /v1/access` on the client port
@@ -127,6 +129,10 @@ pub enum Operation {
     UnsafeRecover,
     /// `PUT /v1/topics/{topic}/read-replicas`
     SetReadReplicas,
+    /// `GET /v1/balancing`
+    DescribeBalancing,
+    /// `PUT /v1/balancing`
+    SetBalancing,
     /// `GET /v1/access` on the administration port
     ListAccess,
     /// `PUT /v1/access`

@@ -17,6 +17,7 @@ use crate::access::AccessDecision;
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
 use crate::json::NameSchema;
+use crate::load::ClusterLoad;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
 use crate::peer::{PeerConnections, PeerSettings};
 use crate::publishers::{Publisher, RegisterPublisher};
@@ -309,6 +310,15 @@ fn cluster() -> Vec<Endpoint> {
             responses: vec![json_response(200, "The disks of the members that respond.", of::<DiskList>())],
             problems: vec![Code::NotReady],
             ..row(Operation::ListDisks, Method::GET, paths::DISKS, "List the disks of the peers")
+        },
+        Endpoint {
+            responses: vec![json_response(
+                200,
+                "The publishes of the last minute, and the last moves.",
+                of::<ClusterLoad>(),
+            )],
+            problems: vec![Code::NotReady],
+            ..row(Operation::MeasureLoad, Method::GET, paths::LOAD, "Show the load of peers and partitions")
         },
     ]
 }

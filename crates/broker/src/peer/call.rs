@@ -70,7 +70,8 @@ impl Peer {
             Origin::Snapshot(shard) => self.records_fetched(shard, &call.request, result),
             // `membership` repeats the report until the metadata shows the change.
             Origin::Report(_) => {}
-            Origin::Errand(number) => self.errand_done(number, result),
+            Origin::Load(node) => self.load_reported(node, result),
+            Origin::Transaction(number) => self.transaction_call_done(number, result),
             Origin::Coordinator(epoch) => {
                 self.actions.push(Action::Coordinator(CoordinatorInput::Reply { epoch, result }));
             }

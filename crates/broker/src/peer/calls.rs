@@ -27,8 +27,10 @@ pub(super) enum Origin {
     Report(ShardId),
     /// The coordinator of this peer.
     Coordinator(CoordinatorEpoch),
-    /// This peer, for a transaction in a slot that it leads. See [`super::errands`].
-    Errand(u64),
+    /// This peer, for a transaction in a slot that it leads. See [`super::transaction_calls`].
+    Transaction(u64),
+    /// This peer, which requests the load of a node as the leader of the metadata shard.
+    Load(NodeId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -56,6 +56,10 @@ impl SteadyOffset {
         Self { trusted_ms: offset_ms, recent_ms: offset_ms, since_ms: mono_ms }
     }
 
+    fn is_settled(self, observed_since_ms: u64, mono_ms: u64) -> bool {
+        mono_ms >= self.since_ms.max(observed_since_ms) + SYNCHRONIZATION_MS
+    }
+
     fn observe(&mut self, offset_ms: i64, mono_ms: u64) {
         if offset_ms.abs_diff(self.recent_ms) > TOLERANCE_MS.unsigned_abs() {
             (self.recent_ms, self.since_ms) = (offset_ms, mono_ms);
@@ -181,6 +185,13 @@ impl Peer {
         Some(RetentionTime { now_ms, keep_until_ms })
     }
 
+    /// Whether this peer has led the shard for a while without a jump of its time. Until then, what was used a moment ago may have
+    /// the time of a clock that was days behind.
+    pub(super) fn is_time_settled(&self, shard: ShardId) -> bool {
+        let known = self.leadership(shard).zip(self.clocks.shards.get(&shard));
+        known.is_some_and(|(leadership, offset)| offset.is_settled(leadership.ready_ms, self.now.mono_ms))
+    }
+
     /// How far this peer's clock is ahead of the other peers' clocks, in milliseconds.
     pub(super) fn clock_offset_ms(&self) -> i64 {
         self.clocks.ahead_ms(self.now)
@@ -220,6 +231,16 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
     const TODAY_MS: u64 = 20_000 * DAY_MS;
+
+    #[test]
+    fn the_time_settles_ten_minutes_after_a_jump_or_a_new_leadership() {
+        let mut offset = SteadyOffset::new(0, 0);
+        assert!(offset.is_settled(0, SYNCHRONIZATION_MS) && !offset.is_settled(1, SYNCHRONIZATION_MS));
+        for (offset_ms, at_ms) in [(-9 * DAY_MS.cast_signed(), DAY_MS), (0, 2 * DAY_MS)] {
+            offset.observe(offset_ms, at_ms);
+            assert!(!offset.is_settled(0, at_ms + 1) && offset.is_settled(0, at_ms + SYNCHRONIZATION_MS));
+        }
+    }
 
     fn now(wall_ms: u64) -> Now {
         Now { mono_ms: 5_000, wall_ms }

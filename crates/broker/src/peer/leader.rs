@@ -83,6 +83,7 @@ impl Peer {
                 Some(Answer::NodeStatus(self.slot_statuses()))
             }
             Request::NodeDisk { node } if *node == self.node => Some(Answer::NodeDisk(self.disk_status())),
+            Request::NodeLoad { node } if *node == self.node => Some(Answer::NodeLoad(self.load_report())),
             Request::NodeGroups { node } if *node == self.node => {
                 Some(Answer::NodeGroups(self.group_summaries()))
             }
@@ -189,6 +190,7 @@ impl Peer {
             | Request::MetadataStatus { .. }
             | Request::NodeGroups { .. }
             | Request::NodeDisk { .. }
+            | Request::NodeLoad { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }
     }

@@ -32,7 +32,7 @@ const REPORT_TIMEOUT_MS: u64 = 3_000;
 /// State of the placement changes on this peer.
 #[derive(Debug, Default)]
 pub(super) struct MembershipState {
-    rebalancer: Rebalancer,
+    pub rebalancer: Rebalancer,
     /// Log index of the last change that the rebalancer proposed. The next run waits until it is applied.
     proposed_index: Option<u64>,
     /// The tick of the last run of the rebalancer.

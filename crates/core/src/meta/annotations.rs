@@ -28,20 +28,14 @@ impl Meta {
         }
     }
 
-    /// Writes the end of a snapshot. Without annotations, the snapshot keeps the format of feature level 1.
     pub(super) fn write_all_annotations(&self, out: &mut Vec<u8>) {
-        if !self.annotations.is_empty() {
-            out.list(self.annotations.iter(), |out, (topic, annotations)| {
-                out.u128(topic.0);
-                write_annotations(out, annotations);
-            });
-        }
+        out.list(self.annotations.iter(), |out, (topic, annotations)| {
+            out.u128(topic.0);
+            write_annotations(out, annotations);
+        });
     }
 
     pub(super) fn read_all_annotations(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
-        if reader.remaining() == 0 {
-            return Ok(());
-        }
         let read = |reader: &mut Reader| Ok((TopicId(reader.u128("topic")?), read_annotations(reader)?));
         for (topic, annotations) in reader.list("annotated topics", read)? {
             if !failpoints::is_enabled(Failpoint::NoAnnotationsFromSnapshots) {

@@ -4,6 +4,7 @@
 //! returns the same result.
 
 mod codec;
+mod load_moves;
 mod members;
 mod placements;
 #[cfg(test)]
@@ -11,7 +12,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Member, Meta};
+use super::{LoadMove, Member, Meta};
 use crate::ids::{Incarnation, NodeId, ReplicaId, ShardId, Vertex};
 use crate::limits;
 use crate::topic::Name;
@@ -117,6 +118,18 @@ pub enum Change {
     /// Tag 15: Changes the addresses of a member. Needs the feature level
     /// [`ADDRESSES`](crate::feature::ADDRESSES).
     SetAddresses(MemberAddresses),
+    /// Tag 16: Turns balancing by load on or off. This and the next change need [`BALANCING`](crate::feature::BALANCING).
+    SetBalancing {
+        /// Whether it is on.
+        is_on: bool,
+    },
+    /// Tag 17: Moves leaders or replicas away from a peer with too much load.
+    MoveByLoad {
+        /// The epoch for which the move was planned.
+        epoch: u64,
+        /// The move.
+        change: LoadMove,
+    },
 }
 
 /// The addresses under which a member can be reached.
@@ -295,6 +308,14 @@ impl Meta {
                 Ok(Changed::Done)
             }
             Change::SetAddresses(addresses) => self.set_addresses(addresses),
+            Change::SetBalancing { is_on } => {
+                self.balancing.is_off = !is_on;
+                Ok(Changed::Done)
+            }
+            Change::MoveByLoad { epoch, change } => {
+                let stale = ChangeError::Stale { shard: ShardId::META, version: self.epoch };
+                if epoch == self.epoch && self.move_by_load(change) { Ok(Changed::Done) } else { Err(stale) }
+            }
         }
     }
 

@@ -47,6 +47,8 @@ struct PlanInputs {
     replication: u8,
     /// Number of read replicas by slot.
     readers: Vec<u8>,
+    /// Number of moves by load. The target begins from the placement that they leave.
+    load_moves: u64,
 }
 
 impl PlanInputs {
@@ -62,7 +64,7 @@ impl PlanInputs {
         // Replaced members are not candidates. If they were, the inputs would change again when the last placement
         // drops them, and the target would be computed once more.
         let candidates = meta.members.values().map(Member::candidate).collect();
-        Self { candidates, replication: meta.replication, readers }
+        Self { candidates, replication: meta.replication, readers, load_moves: meta.balancing.count }
     }
 
     fn target(&self, meta: &Meta) -> Result<TargetPlacement, PlanError> {
@@ -134,6 +136,12 @@ impl Rebalancer {
         changes.truncate(limits.changes_max);
         self.idle = changes.is_empty().then_some((meta.epoch, limits));
         Ok(changes)
+    }
+
+    /// Whether the last call of [`Self::next`] has proposed nothing for this metadata.
+    #[must_use]
+    pub fn is_idle(&self, meta: &Meta) -> bool {
+        self.idle.is_some_and(|(epoch, _)| epoch == meta.epoch)
     }
 }
 

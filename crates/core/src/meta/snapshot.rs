@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{read_topic, write_topic};
-use super::{Loss, Member, Meta, Placement, Replica, SnapshotMap, TopicMap};
+use super::{BalancingState, Loss, Member, Meta, Placement, Replica, SnapshotMap, TopicMap};
 use crate::access::Access;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
@@ -55,7 +55,14 @@ impl Meta {
         } else {
             self.access.write(&mut out);
         }
-        self.write_all_annotations(&mut out);
+        // What is empty at the end is left out, so that a snapshot keeps the format of the lowest possible feature level.
+        let has_balancing = self.balancing != BalancingState::default();
+        if has_balancing || !self.annotations.is_empty() {
+            self.write_all_annotations(&mut out);
+        }
+        if has_balancing {
+            self.balancing.write(&mut out);
+        }
         out.into()
     }
 
@@ -81,6 +88,7 @@ impl Meta {
             lost: BTreeMap::new(),
             retired: BTreeMap::new(),
             paused: false,
+            balancing: BalancingState::default(),
             losses: Vec::new(),
             read_replicas: BTreeMap::new(),
             metadata: read_placement(&mut reader)?,
@@ -103,7 +111,12 @@ impl Meta {
         meta.deleted = reader.list("deleted topics", |reader| reader.u128("topic").map(TopicId))?.into();
         meta.read_member_changes(&mut reader)?;
         meta.access = Arc::new(Access::read(&mut reader)?);
-        meta.read_all_annotations(&mut reader)?;
+        if reader.remaining() > 0 {
+            meta.read_all_annotations(&mut reader)?;
+        }
+        if reader.remaining() > 0 {
+            meta.balancing = BalancingState::read(&mut reader)?;
+        }
         reader.finish()?;
         Ok(meta)
     }

@@ -5,18 +5,29 @@ use std::collections::VecDeque;
 use super::Assignment;
 use super::draft::Draft;
 use super::problem::PlacementProblem;
+use super::rota::Rota;
+use super::runs;
 
-/// Chooses the leaders and returns the final assignments.
-///
-/// Leaders stay where they are, or start close to the slot's home. Then leadership moves along paths of slots until
-/// the number of leaders per host is balanced.
-pub(super) fn assign(
-    problem: &PlacementProblem,
-    draft: &Draft<'_>,
-    current: &[Assignment],
-) -> Vec<Assignment> {
-    let mut leaders = first_choice(problem, draft, current);
-    balance(problem, draft, &mut leaders);
+/// Keeps the leaders where they are, as far as the replicas and the balance allow it.
+pub(super) fn kept(draft: &Draft<'_>, current: &[Assignment]) -> Vec<Option<usize>> {
+    let mut leaders = first_choice(draft.problem, draft, current);
+    balance(draft.problem, draft, &mut leaders);
+    leaders
+}
+
+/// Balanced leaders that take turns, as far as the replicas allow it.
+pub(super) fn in_turns(draft: &Draft<'_>, rota: &Rota) -> Vec<Option<usize>> {
+    let mut leaders = runs::leaders_by_rota(draft, rota);
+    balance(draft.problem, draft, &mut leaders);
+    if leaders.iter().enumerate().any(|(slot, leader)| *leader != Some(rota.host(slot))) {
+        runs::spread_leaders(draft, &mut leaders);
+    }
+    leaders
+}
+
+/// The placement with these leaders.
+pub(super) fn assignments(draft: &Draft<'_>, leaders: &[Option<usize>]) -> Vec<Assignment> {
+    let problem = draft.problem;
     (0..problem.slots())
         .map(|slot| {
             let active = draft.replicas(slot).iter().map(|host| problem.hosts[*host].node);

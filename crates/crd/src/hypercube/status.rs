@@ -51,6 +51,9 @@ pub struct HypercubeStatus {
     /// Slots of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<SlotsStatus>,
+    /// Number of the moves of leaders and replicas that load has caused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves_by_load: Option<u64>,
     /// The largest requested volume size. `spec.storage.size` cannot be lower.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::storage::observed_size_schema")]

@@ -3,15 +3,17 @@
 use hcube_api::admin::{
     AddMember, ClusterRef, Members, PatchCluster, ReadReplicas, Removed, SetReadReplicas, cluster_query,
 };
+use hcube_api::load::SetBalancing;
 use hcube_api::{Code, Problem, json};
 use hcube_broker::{Answer, Request};
+use hcube_core::feature;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::meta::{Change, Changed, Member};
 use hcube_core::topic::Name;
 use http::StatusCode;
 
 use crate::http::body::Response;
-use crate::http::response;
+use crate::http::{load, response};
 use crate::service::broker::BrokerClient;
 use crate::service::error::{unexpected_answer, unknown_topic};
 use crate::service::member_status::MemberStates;
@@ -108,6 +110,21 @@ impl AdminService<'_> {
         self.change(Change::SetPaused { paused }).await?;
         self.broker.wait_applied(|meta| meta.paused == paused).await;
         Ok(())
+    }
+
+    /// `GET /v1/balancing`
+    pub fn balancing(&self) -> Response {
+        response::json(StatusCode::OK, &load::balancing(&self.broker.view()))
+    }
+
+    /// `PUT /v1/balancing`
+    pub async fn set_balancing(&self, body: &[u8]) -> Result<Response, Problem> {
+        let SetBalancing { cluster_id, enabled } = json::from_slice(body)?;
+        self.check_cluster(cluster_id)?;
+        self.broker.require_level(feature::BALANCING)?;
+        self.change(Change::SetBalancing { is_on: enabled }).await?;
+        self.broker.wait_applied(|meta| meta.balancing.is_off != enabled).await;
+        Ok(self.balancing())
     }
 
     /// `PUT /v1/topics/{topic}/read-replicas`

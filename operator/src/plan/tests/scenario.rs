@@ -225,6 +225,7 @@ impl PlanScenario {
             majority_down: false,
         };
         self.observed.view = Some(ObservedCluster {
+            balancing: None,
             members: Members {
                 cluster_id: CLUSTER,
                 epoch: 1,
@@ -340,6 +341,7 @@ fn describe(action: &PlanAction) -> String {
         PlanAction::Adopt { cluster } => format!("adopt {cluster}"),
         PlanAction::Bootstrap { members, .. } => format!("bootstrap {}", members.len()),
         PlanAction::MarkBootstrapped => "mark bootstrapped".into(),
+        PlanAction::SetBalancing { enabled } => format!("balancing {enabled}"),
         PlanAction::SetReplication { replication } => format!("replication {replication}"),
         PlanAction::Add { ordinal, replaces: Some(node), .. } => format!("replace {ordinal} (node {node})"),
         PlanAction::Add { ordinal, .. } => format!("add {ordinal}"),

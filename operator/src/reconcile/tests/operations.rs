@@ -202,3 +202,26 @@ async fn first_status_after_a_change_is_reconciling() {
         assert_eq!(reconciling.observed_generation, hypercube.metadata.generation, "{change}");
     }
 }
+
+#[tokio::test]
+async fn each_move_by_load_is_one_event_and_the_spec_turns_them_off() {
+    let mut fixture = settled(json!({})).await;
+    let serve = |fixture: &super::fixture::Fixture, moves: u64| {
+        let moves: Vec<_> = (1..=moves)
+            .map(|number| json!({"number": number, "time_ms": 0, "what": "a", "why": "b"}))
+            .collect();
+        fixture.with_peers(|fake| {
+            fake.balancing = serde_json::from_value(json!({"enabled": true, "moves": moves})).ok();
+            fake.view.iter_mut().for_each(|(_, cluster)| cluster.feature_level = 3);
+        });
+    };
+    for (moves, events) in [(2, 2), (2, 0), (1, 0), (3, 1)] {
+        serve(&fixture, moves);
+        fixture.reconcile().await;
+        assert_eq!(fixture.events(), vec!["MovedByLoad"; events]);
+    }
+    assert_eq!(fixture.member_changes(), []);
+    fixture.edit(|hypercube| hypercube["spec"]["balanceByLoad"] = false.into());
+    fixture.reconcile().await;
+    assert!(matches!(fixture.member_changes()[..], [MemberChange::SetBalancing(_, false)]));
+}

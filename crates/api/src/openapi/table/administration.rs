@@ -14,6 +14,7 @@ use crate::admin::{
 use crate::cluster::Rebalance;
 use crate::error::Code;
 use crate::json::UuidSchema;
+use crate::load::{Balancing, SetBalancing};
 use crate::{media, paths};
 
 pub(super) fn rows() -> Vec<Endpoint> {
@@ -214,6 +215,27 @@ fn cluster() -> Vec<Endpoint> {
                 Method::PUT,
                 paths::READ_REPLICAS,
                 "Set the number of read replicas of a topic",
+            )
+        },
+        Endpoint {
+            responses: vec![response(200, "Whether it is on, and its last moves.", of::<Balancing>())],
+            problems: vec![Code::NotReady],
+            ..admin_row(
+                Operation::DescribeBalancing,
+                Method::GET,
+                paths::BALANCING,
+                "Describe balancing by load",
+            )
+        },
+        Endpoint {
+            request: json_body(of::<SetBalancing>(), false),
+            responses: vec![response(200, "The new state.", of::<Balancing>())],
+            problems: problems(&[&CHANGE, &BODY, &ROUTING]),
+            ..admin_row(
+                Operation::SetBalancing,
+                Method::PUT,
+                paths::BALANCING,
+                "Turn balancing by load on or off",
             )
         },
     ]

@@ -1,6 +1,6 @@
 //! Encoding of a [`Change`]: its tag, then its fields in order.
 
-use super::{Change, MemberAddresses, NewMember};
+use super::{Change, LoadMove, MemberAddresses, NewMember};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::ids::{Incarnation, NodeId, ReplicaId, ShardId, Vertex};
 use crate::topic::read_name;
@@ -79,6 +79,14 @@ impl Change {
                 out.text(&addresses.peer_address);
                 out.text(&addresses.client_address);
             }
+            Self::SetBalancing { is_on } => {
+                out.u8(16);
+                out.flag(*is_on);
+            }
+            Self::MoveByLoad { epoch, change } => {
+                write_tagged(out, 17, *epoch);
+                change.write(out);
+            }
         }
     }
 
@@ -126,6 +134,8 @@ impl Change {
                 peer_address: reader.text("peer address")?,
                 client_address: reader.text("client address")?,
             }),
+            16 => Self::SetBalancing { is_on: reader.flag("balancing")? },
+            17 => Self::MoveByLoad { epoch: reader.u64("epoch")?, change: LoadMove::read(reader)? },
             tag => return Err(DecodeError::Unknown { what: "change", value: tag.into() }),
         })
     }
