@@ -386,10 +386,8 @@ fn a_preview_equals_the_moves_of_the_rebalancer() {
         }));
         let added: usize = preview.moves.iter().map(|step| step.add.len()).sum();
         assert_eq!(arrivals(&before, &fixture.meta).values().sum::<usize>(), added);
-        assert_eq!(
-            rebalancer::moved_slots(&preview.moves).len(),
-            added,
-            "each slot gets at most one new replica"
-        );
+        let moved = fixture.meta.placement.iter().zip(&before.placement);
+        let moved = moved.filter(|(after, before)| !after.voting_nodes().eq(before.voting_nodes()));
+        assert_eq!(rebalancer::moved_slots(&preview.moves).len(), moved.count());
     }
 }
