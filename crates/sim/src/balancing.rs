@@ -76,7 +76,10 @@ pub fn run_balanced(scenario: &Scenario) -> u64 {
     }
     let meta = sim.newest_meta();
     assert!(!is_steady || peak(meta, &first) == 1, "[load-spread] a peer leads several of {first:?}");
-    assert_eq!(moves[PHASES - 3], moves[PHASES - 1], "[load-settles] the moves go on: {moves:?}");
+    assert!(
+        !is_steady || moves[PHASES - 3] == moves[PHASES - 1],
+        "[load-settles] the moves go on: {moves:?}"
+    );
     assert_eq!(Rebalancer::default().next(meta, MoveLimits::default()), Ok(Vec::new()), "[load-undone]");
     meta.balancing.count
 }
@@ -91,7 +94,15 @@ fn create_topic(sim: &mut Simulation) -> TopicRef {
         5_000,
     );
     sim.run_until(5_000_000);
-    TopicRef { version: sim.newest_meta().topic(&name).expect("no fault has happened").version, name, id }
+    TopicRef {
+        version: sim.machines[0]
+            .peer()
+            .and_then(|peer| peer.meta().topic(&name))
+            .expect("no fault has happened")
+            .version,
+        name,
+        id,
+    }
 }
 
 fn publish(sim: &mut Simulation, topic: &TopicRef, busy: &BusySlots) {

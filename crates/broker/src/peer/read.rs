@@ -128,13 +128,12 @@ impl Peer {
         }
         // Otherwise the local state may be too old to decide.
         let is_final = call.confirmed || pull.replica.is_some();
-        let read = |from: u64, timestamp_ms: u64| {
-            // A leader that was paused or cut off may have been replaced long ago.
-            if is_compacted && leads && !is_final && !self.was_just_confirmed(shard) {
-                return Ok(PullStep::Confirm);
-            }
-            self.read_step(shard, pull, from, timestamp_ms)
-        };
+        // A leader that was paused or cut off may have been replaced long ago. Even its end is wrong then: the reader may have passed
+        // holes whose keys come again after it.
+        if is_compacted && leads && !is_final && !self.was_just_confirmed(shard) {
+            return Ok(PullStep::Confirm);
+        }
+        let read = |from: u64, timestamp_ms: u64| self.read_step(shard, pull, from, timestamp_ms);
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
             let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && self.is_fresh(shard);

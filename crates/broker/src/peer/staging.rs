@@ -208,7 +208,7 @@ impl Staging {
             let end = own.map_or(0, PartitionState::next_offset);
             let local = own.into_iter().flat_map(PartitionState::chunks).copied();
             let fetched = received.get(&id).into_iter().flatten().filter(|chunk| chunk.end > end);
-            let fetched = fetched.map(|chunk| Chunk { first: chunk.first.max(end), ..*chunk });
+            let fetched = fetched.map(|chunk| chunk.part(chunk.first.max(end), chunk.end));
             // Records may have been fetched for a newer snapshot than this one. Cut off the excess.
             let state = partition.log_start()..partition.next_offset();
             let within = |chunk: &Chunk| chunk.end > state.start && chunk.first < state.end;
@@ -217,7 +217,7 @@ impl Staging {
             let cut = |chunk: Chunk| {
                 let end = chunk.end.min(state.end);
                 let timestamp_ms = partition.chunk_timestamp_ms(end - 1).unwrap_or(chunk.timestamp_ms);
-                Chunk { end, timestamp_ms, holes: chunk.holes.min(end - chunk.first), ..chunk }
+                Chunk { timestamp_ms, ..chunk.part(chunk.first, end) }
             };
             let chunks: Vec<Chunk> = local.chain(fetched).filter(within).map(cut).collect();
             assert!(

@@ -471,6 +471,15 @@ impl Chunk {
         }
     }
 
+    /// The chunk without the offsets outside of a range within it. Its size is an estimate then. With the size of the whole chunk,
+    /// retention would delete too much.
+    #[must_use]
+    pub fn part(self, first: u64, end: u64) -> Self {
+        let bytes = u128::from(self.bytes) * u128::from(end - first) / u128::from(self.end - self.first);
+        let bytes = u64::try_from(bytes).unwrap_or(self.bytes).max(1);
+        Self { first, end, bytes, holes: self.holes.min(end - first), ..self }
+    }
+
     /// Whether the next chunk directly follows this one in the same file.
     fn joins(&self, next: &Self) -> bool {
         matches!(self.location, ChunkLocation::File(_))
