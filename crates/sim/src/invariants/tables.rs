@@ -127,13 +127,12 @@ impl TableHistory {
             || (offset < decision.horizon && self.log[&offset].has_null_value())
     }
 
-    /// Checks that the tombstone of a value that was read stayed for long enough afterwards.
-    fn check_tombstone_stays(&self, offset: u64, read_us: u64, successors: &BTreeMap<u64, u64>) {
-        let Some(successor) =
-            successors.get(&offset).filter(|successor| self.log[successor].has_null_value())
-        else {
-            return;
-        };
+    /// Checks that the tombstone of a value that was read stayed for long enough afterwards. A record below `below` may have replaced
+    /// that tombstone in the part that a replica has fetched. The reader gets that one then.
+    fn check_tombstone_stays(&self, offset: u64, read_us: u64, below: u64, successors: &BTreeMap<u64, u64>) {
+        let replacing = |replaced: &&u64| successors.get(replaced).filter(|next| **next < below);
+        let last = std::iter::successors(successors.get(&offset), replacing).last();
+        let Some(successor) = last.filter(|successor| self.log[successor].has_null_value()) else { return };
         let gone_us = self.horizons.range(successor + 1..).map(|(_, time_us)| *time_us).min();
         check!(
             "tombstones outlast their values",
@@ -151,7 +150,9 @@ impl TableHistory {
         );
         let successors = self.successors();
         for Read { sent_us, offsets, records, decision } in &self.reads {
-            records.iter().for_each(|(offset, _)| self.check_tombstone_stays(*offset, *sent_us, &successors));
+            records.iter().for_each(|(offset, _)| {
+                self.check_tombstone_stays(*offset, *sent_us, decision.below, &successors)
+            });
             let mut records = records.iter().peekable();
             for offset in offsets.clone() {
                 match records.next_if(|(read, _)| *read == offset) {
