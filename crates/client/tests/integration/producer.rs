@@ -158,7 +158,8 @@ async fn publishing_continues_when_the_leader_fails() {
     assert_eq!(cluster.stored(0).await, numbers(0..200));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// On one thread, all messages are enqueued before the first is sent.
+#[tokio::test]
 async fn a_failed_batch_stops_its_partition_and_is_reported() {
     let cluster = ProxiedHypercube::start(1, 2).await;
     let client = cluster.client(&[0]);
@@ -166,8 +167,11 @@ async fn a_failed_batch_stops_its_partition_and_is_reported() {
     producer.enqueue_to(0, record("first")).await.unwrap().await.unwrap();
     cluster.inject_publish_fault(InjectedFault::Refuse(Problem::new(Code::Fenced, "epoch 9 took over")));
     let outcomes: Vec<_> = join_all(enqueue(&producer, 0..5).await).await;
-    assert!(matches!(&outcomes[0], Err(SendError::Unacknowledged(failure))
-        if failure.acknowledged == 1 && !failure.maybe_stored && failure.cause.code() == Some(Code::Fenced)));
+    assert!(
+        matches!(&outcomes[0], Err(SendError::Unacknowledged(failure))
+        if failure.acknowledged == 1 && !failure.maybe_stored && failure.cause.code() == Some(Code::Fenced)),
+        "{outcomes:?}"
+    );
     assert!(matches!(&outcomes[4], Err(SendError::NotSent(_))));
     assert!(matches!(producer.enqueue_to(0, record(9)).await, Err(SendError::NotSent(_))));
     // The other partition still works, and messages without a key use it.
