@@ -259,12 +259,14 @@ impl Peer {
 
     fn process_ready(&mut self, ready: Ready) {
         self.send_raft(ready.messages);
-        if let Some(write) = ready.write {
-            self.flushes.assign_write(write.number);
-            self.actions.push(Action::Write(write));
-        }
+        let write = ready.write.as_ref().map(|write| write.number);
+        self.actions.extend(ready.write.map(Action::Write));
         for restored in ready.restored {
             self.restored(restored);
+        }
+        // This write has the snapshots, so it also frees the files that they replace. An idle peer makes no further one.
+        if let Some(number) = write {
+            self.flushes.assign_write(number);
         }
         for committed in ready.committed {
             self.apply(committed);

@@ -7,7 +7,7 @@ use hcube_core::ids::{ClusterId, Incarnation, NodeId, ProducerId, ShardId, Topic
 use hcube_core::meta::{Founder, genesis};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, slot_of};
-use hcube_log::{LogPosition, Op, RecoveredShard, Recovery};
+use hcube_log::{LogPosition, Op, RecoveredShard, Recovery, SortedFileId};
 
 use super::Peer;
 use super::calls::{Call, Origin};
@@ -21,6 +21,7 @@ pub(super) struct TestCluster {
     /// Nodes whose frames are lost, although their links look healthy.
     pub isolated: BTreeSet<NodeId>,
     pub replies: BTreeMap<RequestId, Reply>,
+    pub removed_files: Vec<SortedFileId>,
     last_request: u64,
 }
 
@@ -80,7 +81,7 @@ impl TestCluster {
         };
         let peers = meta.members.keys().map(start).collect();
         let (isolated, replies) = (BTreeSet::new(), BTreeMap::new());
-        let mut cluster = Self { peers, now, isolated, replies, last_request: 0 };
+        let mut cluster = Self { peers, now, isolated, replies, removed_files: Vec::new(), last_request: 0 };
         for node in meta.members.keys() {
             for other in meta.members.keys().filter(|other| *other != node) {
                 let feature_level = Config::default().feature_level;
@@ -122,6 +123,7 @@ impl TestCluster {
                         Action::Read { token, plan } => {
                             events.push((*node, Event::ReadDone { token, result: Ok(read(&plan)) }));
                         }
+                        Action::RemoveFiles(files) => self.removed_files.extend(files),
                         other => panic!("unexpected action: {other:?}"),
                     }
                 }
