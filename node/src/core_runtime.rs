@@ -25,13 +25,21 @@ impl CoreRuntime {
         TcpStream::from_std(stream)
     }
 
-    /// Runs a future on this runtime. Dropping the returned future cancels it. Returns `None` if the core has ended.
+    /// See [`run_on`].
     pub async fn run<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let mut task = JoinSet::new();
-        task.spawn_on(future, &self.0);
-        task.join_next().await?.ok()
+        run_on(&self.0, future).await
     }
+}
+
+/// Runs a future on another runtime. Dropping the returned future cancels it. Returns `None` if that runtime has ended.
+pub(crate) async fn run_on<T: Send + 'static>(
+    runtime: &runtime::Handle,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let mut task = JoinSet::new();
+    task.spawn_on(future, runtime);
+    task.join_next().await?.ok()
 }

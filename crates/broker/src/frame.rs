@@ -82,21 +82,31 @@ impl Frame {
         self.encode_to(Vec::new())
     }
 
+    /// The size of the encoded frame, approximately. Takes no time for each byte.
+    #[must_use]
+    pub fn expected_bytes(&self) -> usize {
+        match self {
+            Self::Raft(envelopes) => max_raft_frame_bytes(envelopes),
+            Self::Request(request) => OVERHEAD_BYTES + request.request.bytes(),
+            Self::Response(response) => OVERHEAD_BYTES + response.result.as_ref().map_or(0, Answer::bytes),
+            Self::Cancel(_) | Self::Clock { .. } => 1 + size_of::<u64>(),
+        }
+    }
+
     /// Appends the frame to a buffer.
     #[must_use]
     pub fn encode_to(&self, mut out: Vec<u8>) -> Vec<u8> {
         let postcard =
             |value: Result<Vec<u8>, postcard::Error>| value.expect("requests and responses can be encoded");
+        // Reserving the final size avoids repeated copies.
+        out.reserve(self.expected_bytes());
         match self {
             Self::Raft(envelopes) => {
-                // Reserving the final size avoids repeated copies.
-                out.reserve(max_raft_frame_bytes(envelopes));
                 out.u8(1);
                 out.list(envelopes.iter(), |out, envelope| envelope.encode(out));
                 out
             }
             Self::Request(request) => {
-                out.reserve(OVERHEAD_BYTES + request.request.bytes());
                 match (&request.order, &request.request) {
                     (Some(order), _) => out = postcard(postcard::to_extend(&(6u8, order), out)),
                     (None, Request::Pull(pull)) if pull.may_lag || pull.isolation != Isolation::Visible => {
@@ -108,7 +118,6 @@ impl Frame {
                 postcard(postcard::to_extend(request, out))
             }
             Self::Response(response) => {
-                out.reserve(OVERHEAD_BYTES + response.result.as_ref().map_or(0, Answer::bytes));
                 match response.result.as_ref().ok().and_then(Answer::ends) {
                     Some(ends) => out = postcard(postcard::to_extend(&(8u8, ends), out)),
                     None => out.u8(3),

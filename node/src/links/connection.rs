@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use hcube_core::ids::{Incarnation, NodeId};
 use hcube_core::meta::Meta;
 use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{error::Elapsed, timeout};
 use tokio_io_timeout::TimeoutReader;
@@ -23,12 +25,13 @@ use super::admission::{AdmittedPeer, LinkRefusal, admit, has_settled_vote, may_l
 use super::channel;
 use super::hello::Hello;
 use super::known_addresses::KnownAddresses;
-use super::outbox::{Outbox, Pending};
+use super::outbox::Outbox;
 use super::table::{Direction, RemoteEnd};
 use super::tls::{ByteStream, LinkStream};
 use super::topology::crosses_zones;
 use super::wire::{self, MessageKind, PAYLOAD_BYTES_MAX};
 use super::{INTRODUCTION_TIMEOUT, Introduction, LocalMember, Shared};
+use crate::core_runtime::run_on;
 use crate::inbox::{CoreInput, CoreSender};
 use crate::metrics::CrossZoneBytes;
 
@@ -38,8 +41,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Stop reading while the core has not processed this many bytes of frames.
 const READ_AHEAD_BYTES: usize = PAYLOAD_BYTES_MAX;
-/// Messages are combined into writes of about this size.
-const WRITE_BYTES: usize = 1 << 20;
+/// Larger payloads are read, decrypted and checked beside the core. For smaller ones, changing threads would cost more.
+const CORE_READ_BYTES_MAX: usize = 128 << 10;
 /// Size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
 
@@ -160,6 +163,7 @@ async fn member_side(
                 addresses,
                 node,
                 reader,
+                Handle::current(),
             ));
             // Large messages are written on this thread, in parallel to the core.
             let end = tokio::select! {
@@ -192,18 +196,28 @@ async fn receive(
     cross_zone: Option<CrossZoneBytes>,
     addresses: Arc<KnownAddresses>,
     from: NodeId,
-    reader: impl AsyncRead + Unpin,
+    reader: impl AsyncRead + Unpin + Send + 'static,
+    workers: Handle,
 ) -> Result<CloseReason, CloseReason> {
-    let mut reader = TimeoutReader::new(reader);
-    // A message may take longer, because a slow network needs more time for a large one.
-    reader.set_timeout(Some(SILENCE_TIMEOUT));
-    let mut reader = BufReader::with_capacity(READ_BYTES, Box::pin(reader));
+    let mut reader = BufReader::with_capacity(READ_BYTES, reader);
+    let reason = |error| match error {
+        wire::Error::Io(error) if error.kind() == io::ErrorKind::TimedOut => CloseReason::Silence,
+        error => error.into(),
+    };
     let read_ahead = Arc::new(Semaphore::new(READ_AHEAD_BYTES));
     loop {
-        let (kind, payload) = wire::read(&mut reader).await.map_err(|error| match error {
-            wire::Error::Io(error) if error.kind() == io::ErrorKind::TimedOut => CloseReason::Silence,
-            error => error.into(),
-        })?;
+        let header = wire::read_header(&mut pin!(until_silent(&mut reader))).await.map_err(reason)?;
+        let message;
+        let reading = async move {
+            let message = wire::read_payload(&mut pin!(until_silent(&mut reader)), header).await;
+            (message, reader)
+        };
+        (message, reader) = if header.length <= CORE_READ_BYTES_MAX {
+            reading.await
+        } else {
+            run_on(&workers, reading).await.ok_or(CloseReason::Closed)?
+        };
+        let (kind, payload) = message.map_err(reason)?;
         let bytes = wire::HEADER_BYTES + payload.len();
         received_bytes.inc_by(bytes as u64);
         match kind {
@@ -227,24 +241,20 @@ async fn receive(
     }
 }
 
-/// Sends queued messages, combined into few writes.
+/// Limits each read instead of the message, because a slow network needs more time for a large one.
+fn until_silent<R: AsyncRead>(reader: R) -> TimeoutReader<R> {
+    let mut reader = TimeoutReader::new(reader);
+    reader.set_timeout(Some(SILENCE_TIMEOUT));
+    reader
+}
+
+/// Sends queued messages.
 async fn transmit(outbox: &Outbox) -> Result<CloseReason, CloseReason> {
     loop {
         match timeout(KEEP_ALIVE_INTERVAL, outbox.take()).await {
             Err(_quiet) => outbox.send_keep_alive(),
             Ok(None) => return Err(CloseReason::Closed),
-            Ok(Some(Pending { partial, messages })) => {
-                outbox.write_partial(&partial).await?;
-                let mut buffer = Vec::new();
-                for message in messages {
-                    buffer.extend_from_slice(&message);
-                    if buffer.len() >= WRITE_BYTES {
-                        outbox.write_all(&buffer).await?;
-                        buffer.clear();
-                    }
-                }
-                outbox.write_all(&buffer).await?;
-            }
+            Ok(Some(pending)) => outbox.write(pending).await?,
         }
     }
 }
@@ -436,7 +446,7 @@ mod tests {
         };
         let received_bytes = Counter::default();
         let end = tokio::select! {
-            end = receive(inputs, received_bytes.clone(), None, Arc::default(), NodeId(2), reader) => end,
+            end = receive(inputs, received_bytes.clone(), None, Arc::default(), NodeId(2), reader, Handle::current()) => end,
             () = sending => unreachable!(),
         };
         assert!(matches!(end, Err(CloseReason::Silence)), "{end:?}");

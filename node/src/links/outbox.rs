@@ -1,12 +1,13 @@
 //! The bounded send queue of a connection.
 //!
 //! The sender writes small messages to the socket directly, because waking the writer task would cost more than the
-//! write. The writer task sends large messages, and everything that the socket did not accept. A message is sealed just
+//! write. The writer task encodes and sends large frames, and everything that the socket did not accept. A message is sealed just
 //! before it is written, so that TLS records reach the socket in the order of their numbers.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use hcube_broker::Frame;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Notify;
 
@@ -15,6 +16,8 @@ use super::wire::{self, MessageKind};
 
 /// Messages up to this size are written directly. Copying larger ones would block the core for too long.
 const DIRECT_WRITE_BYTES_MAX: usize = 32 << 10;
+/// The writer combines small messages into writes of about this size.
+const WRITE_BYTES: usize = 256 << 10;
 /// The writer seals and writes this many bytes at once.
 const SEAL_BYTES: usize = 256 << 10;
 
@@ -44,12 +47,19 @@ struct State {
 }
 
 /// Messages for the writer, in order.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Pending {
     /// The rest of a message that was partially written, already sealed.
     pub partial: Vec<u8>,
     /// Complete messages after it.
-    pub messages: Vec<Vec<u8>>,
+    pub messages: Vec<QueuedMessage>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum QueuedMessage {
+    Encoded(Vec<u8>),
+    /// Shares its records with the core until the writer encodes it.
+    Large(Box<Frame>),
 }
 
 impl Pending {
@@ -69,21 +79,37 @@ impl Outbox {
         Self { socket: Some(Socket { channel, sent_bytes }), ..Self::new(bytes_max) }
     }
 
+    /// Sends or queues a frame. Returns false if the queue is full or closed.
+    pub fn push_frame(&self, frame: Frame) -> bool {
+        match frame.expected_bytes() {
+            ..=DIRECT_WRITE_BYTES_MAX => {
+                wire::frame_messages(frame).into_iter().all(|message| self.push(message))
+            }
+            bytes => self.enqueue(QueuedMessage::Large(Box::new(frame)), bytes),
+        }
+    }
+
     /// Sends or queues a message. Returns false if the queue is full or closed.
     pub fn push(&self, message: Vec<u8>) -> bool {
+        let bytes = message.len();
+        self.enqueue(QueuedMessage::Encoded(message), bytes)
+    }
+
+    fn enqueue(&self, message: QueuedMessage, bytes: usize) -> bool {
         let mut state = self.lock();
-        if state.closed || state.bytes + message.len() > self.bytes_max {
+        if state.closed || state.bytes + bytes > self.bytes_max {
             return false;
         }
         let first = state.pending.is_empty();
         if first
             && !state.writing
-            && message.len() <= DIRECT_WRITE_BYTES_MAX
-            && self.write_directly(&mut state, &message)
+            && bytes <= DIRECT_WRITE_BYTES_MAX
+            && let QueuedMessage::Encoded(message) = &message
+            && self.write_directly(&mut state, message)
         {
             return true;
         }
-        state.bytes += message.len();
+        state.bytes += bytes;
         state.pending.messages.push(message);
         drop(state);
         if first {
@@ -122,24 +148,26 @@ impl Outbox {
         }
     }
 
-    /// Sends messages. Only for the writer.
+    /// Sends what the writer has taken, combined into few writes.
     ///
     /// # Errors
     /// If the connection fails.
-    pub async fn write_all(&self, messages: &[u8]) -> io::Result<()> {
+    pub async fn write(&self, Pending { partial, messages }: Pending) -> io::Result<()> {
         let socket = self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        for part in messages.chunks(SEAL_BYTES) {
-            socket.write_sealed(&socket.channel.seal(part)?).await?;
+        socket.write_sealed(&partial).await?;
+        let encoded = messages.into_iter().flat_map(|message| match message {
+            QueuedMessage::Encoded(message) => vec![message],
+            QueuedMessage::Large(frame) => wire::frame_messages(*frame),
+        });
+        let mut buffer = Vec::new();
+        for message in encoded {
+            if buffer.is_empty() || buffer.len() + message.len() > WRITE_BYTES {
+                socket.write_all(&std::mem::replace(&mut buffer, message)).await?;
+            } else {
+                buffer.extend_from_slice(&message);
+            }
         }
-        Ok(())
-    }
-
-    /// Sends the rest of a partially written message. Only for the writer.
-    ///
-    /// # Errors
-    /// If the connection fails.
-    pub async fn write_partial(&self, partial: &[u8]) -> io::Result<()> {
-        self.socket.as_ref().ok_or(io::ErrorKind::NotConnected)?.write_sealed(partial).await
+        socket.write_all(&buffer).await
     }
 
     /// Closes the connection and drops all queued messages.
@@ -176,6 +204,13 @@ impl Socket {
         Ok(sent)
     }
 
+    async fn write_all(&self, messages: &[u8]) -> io::Result<()> {
+        for part in messages.chunks(SEAL_BYTES) {
+            self.write_sealed(&self.channel.seal(part)?).await?;
+        }
+        Ok(())
+    }
+
     async fn write_sealed(&self, mut sealed: &[u8]) -> io::Result<()> {
         while !sealed.is_empty() {
             self.channel.writable().await?;
@@ -190,15 +225,26 @@ impl Socket {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use hcube_broker::frame::ForwardedResponse;
+    use hcube_broker::request::StoredBatch;
+    use hcube_broker::{Answer, Error};
+
     use super::*;
     use crate::links::channel::tests::connected;
+
+    pub fn response(id: u64, bytes: usize) -> Frame {
+        let batches = vec![StoredBatch { base_offset: 0, timestamp_ms: 0, batch: vec![0; bytes].into() }];
+        let pulled = Answer::Pulled { from: 0, batches, high_watermark: 0, log_start: 0, ends: None };
+        let result: Result<_, Error> = Ok(pulled);
+        Frame::Response(ForwardedResponse { id, result, path: Vec::new() })
+    }
 
     #[tokio::test]
     async fn all_pending_messages_are_taken_at_once() {
         let outbox = Outbox::new(100);
         assert!(outbox.push(vec![1]) && outbox.push(vec![2, 3]));
-        assert_eq!(outbox.take().await.unwrap().messages, [vec![1], vec![2, 3]]);
+        assert_eq!(outbox.take().await.unwrap().messages, [vec![1], vec![2, 3]].map(QueuedMessage::Encoded));
     }
 
     #[tokio::test]
@@ -231,11 +277,8 @@ mod tests {
         let writer = tokio::spawn({
             let outbox = std::sync::Arc::clone(&outbox);
             async move {
-                while let Some(Pending { partial, messages }) = outbox.take().await {
-                    outbox.write_partial(&partial).await.unwrap();
-                    for message in messages {
-                        outbox.write_all(&message).await.unwrap();
-                    }
+                while let Some(pending) = outbox.take().await {
+                    outbox.write(pending).await.unwrap();
                 }
             }
         });
@@ -246,9 +289,7 @@ mod tests {
             move || {
                 for number in 0..count {
                     let length = if number % 50 == 0 { 2 * DIRECT_WRITE_BYTES_MAX } else { 10_000 };
-                    let mut payload = number.to_le_bytes().to_vec();
-                    payload.resize(length, 7);
-                    assert!(outbox.push(wire::message_of(MessageKind::Frame, &payload)));
+                    assert!(outbox.push_frame(response(number.into(), length)));
                     if number % 7 == 0 {
                         outbox.send_keep_alive();
                     }
@@ -259,7 +300,8 @@ mod tests {
         while next < count {
             let (kind, payload) = wire::read(&mut receiver).await.unwrap();
             if kind == MessageKind::Frame {
-                assert_eq!(payload[..4], next.to_le_bytes());
+                let frame = Frame::decode(payload).unwrap();
+                assert!(matches!(frame, Frame::Response(response) if response.id == u64::from(next)));
                 next += 1;
             }
         }

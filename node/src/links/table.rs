@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hcube_broker::frame::max_raft_frame_bytes;
 use hcube_broker::{Event, Frame};
 use hcube_core::ids::NodeId;
 
 use super::outbox::Outbox;
-use super::wire::{self, HEADER_BYTES, MessageKind, PAYLOAD_BYTES_MAX};
 use crate::inbox::CoreSender;
 use crate::metrics::Metrics;
 
@@ -130,18 +128,15 @@ impl LinkTable {
     pub fn send(&self, to: NodeId, frame: Frame, metrics: &Metrics) {
         let Some(outbox) = self.outbox(to) else { return };
         let may_be_lost = matches!(frame, Frame::Raft(_) | Frame::Clock { .. });
-        for message in messages(frame) {
-            if outbox.push(message) {
-                continue;
-            }
-            if may_be_lost {
-                // Raft retransmits, and clocks are sent every second.
-                metrics.link_dropped_frames.inc();
-            } else {
-                // A lost request or response would stay pending until its timeout. Closing the connection notifies
-                // both sides.
-                outbox.close();
-            }
+        if outbox.push_frame(frame) {
+            return;
+        }
+        if may_be_lost {
+            // Raft retransmits, and clocks are sent every second.
+            metrics.link_dropped_frames.inc();
+        } else {
+            // A lost request or response would stay pending until its timeout. Closing the connection notifies both sides.
+            outbox.close();
         }
     }
 
@@ -186,36 +181,14 @@ impl Drop for ConnectionGuard<'_> {
     }
 }
 
-/// Encodes a frame. Raft messages for many shards may need several messages.
-fn messages(frame: Frame) -> Vec<Vec<u8>> {
-    match frame {
-        Frame::Raft(mut envelopes)
-            if envelopes.len() > 1 && max_raft_frame_bytes(&envelopes) > PAYLOAD_BYTES_MAX =>
-        {
-            let rest = envelopes.split_off(envelopes.len() / 2);
-            let mut all = messages(Frame::Raft(envelopes));
-            all.extend(messages(Frame::Raft(rest)));
-            all
-        }
-        frame => {
-            let message = wire::message(MessageKind::Frame, |out| frame.encode_to(out));
-            if message.len() > HEADER_BYTES + PAYLOAD_BYTES_MAX {
-                tracing::error!(bytes = message.len(), "dropped a frame that is too large for a link");
-                return Vec::new();
-            }
-            vec![message]
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use hcube_broker::frame::{ForwardedRequest, ForwardedResponse};
-    use hcube_broker::request::StoredBatch;
-    use hcube_broker::{Answer, Error, Request};
+    use hcube_broker::Request;
+    use hcube_broker::frame::ForwardedRequest;
 
     use super::*;
     use crate::inbox::{CoreInput, CoreReceiver};
+    use crate::links::outbox::tests::response;
 
     const PEER: NodeId = NodeId(5);
 
@@ -250,13 +223,6 @@ mod tests {
             request,
             order: None,
         })
-    }
-
-    fn answer(bytes: usize) -> Frame {
-        let batches = vec![StoredBatch { base_offset: 0, timestamp_ms: 0, batch: vec![0; bytes].into() }];
-        let pulled = Answer::Pulled { from: 0, batches, high_watermark: 0, log_start: 0, ends: None };
-        let result: Result<_, Error> = Ok(pulled);
-        Frame::Response(ForwardedResponse { id: 1, result, path: Vec::new() })
     }
 
     #[tokio::test]
@@ -302,12 +268,12 @@ mod tests {
         let (table, inputs, _queue, metrics) = fixture();
         let outbox = Arc::new(Outbox::new(133));
         let _entry = table.insert(PEER, Direction::Dialled, &outbox, remote("a:1"), &inputs);
-        table.send(PEER, answer(80), &metrics);
+        table.send(PEER, response(1, 80), &metrics);
         // An empty frame takes five bytes plus nine for its header.
         (0..4).for_each(|_| table.send(PEER, Frame::Raft(Vec::new()), &metrics));
         assert_eq!(metrics.link_dropped_frames.get(), 2);
         assert!(outbox.push(Vec::new()), "the connection is still open");
-        table.send(PEER, answer(80), &metrics);
+        table.send(PEER, response(1, 80), &metrics);
         assert_eq!(outbox.take().await, None);
     }
 

@@ -9,6 +9,8 @@
 use std::io;
 
 use bytes::Bytes;
+use hcube_broker::Frame;
+use hcube_broker::frame::max_raft_frame_bytes;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Maximum size of a payload.
@@ -54,7 +56,7 @@ pub(super) fn message_of(kind: MessageKind, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a message. `payload` appends to the buffer that it gets, which avoids a copy.
-pub(super) fn message(kind: MessageKind, payload: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+fn message(kind: MessageKind, payload: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     let kind = match kind {
         MessageKind::KeepAlive => 0,
         MessageKind::Frame => 1,
@@ -72,15 +74,59 @@ pub(super) fn message(kind: MessageKind, payload: impl FnOnce(Vec<u8>) -> Vec<u8
     message
 }
 
+/// Encodes a frame. Raft messages for many shards may need several messages.
+pub(super) fn frame_messages(frame: Frame) -> Vec<Vec<u8>> {
+    match frame {
+        Frame::Raft(mut envelopes)
+            if envelopes.len() > 1 && max_raft_frame_bytes(&envelopes) > PAYLOAD_BYTES_MAX =>
+        {
+            let rest = envelopes.split_off(envelopes.len() / 2);
+            let mut all = frame_messages(Frame::Raft(envelopes));
+            all.extend(frame_messages(Frame::Raft(rest)));
+            all
+        }
+        frame => {
+            let message = message(MessageKind::Frame, |out| frame.encode_to(out));
+            if message.len() > HEADER_BYTES + PAYLOAD_BYTES_MAX {
+                tracing::error!(bytes = message.len(), "dropped a frame that is too large for a link");
+                return Vec::new();
+            }
+            vec![message]
+        }
+    }
+}
+
+/// The beginning of a message.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MessageHeader {
+    pub length: usize,
+    crc: u32,
+    kind: u8,
+}
+
 pub(super) async fn read<R: AsyncRead + Unpin + ?Sized>(
     reader: &mut R,
 ) -> Result<(MessageKind, Bytes), Error> {
+    let header = read_header(reader).await?;
+    read_payload(reader, header).await
+}
+
+pub(super) async fn read_header<R: AsyncRead + Unpin + ?Sized>(
+    reader: &mut R,
+) -> Result<MessageHeader, Error> {
     let length = reader.read_u32_le().await? as usize;
     let crc = reader.read_u32_le().await?;
     let kind = reader.read_u8().await?;
     if length > PAYLOAD_BYTES_MAX {
         return Err(Error::Length(length));
     }
+    Ok(MessageHeader { length, crc, kind })
+}
+
+pub(super) async fn read_payload<R: AsyncRead + Unpin + ?Sized>(
+    reader: &mut R,
+    MessageHeader { length, crc, kind }: MessageHeader,
+) -> Result<(MessageKind, Bytes), Error> {
     let mut payload = Vec::with_capacity(length);
     let mut rest = reader.take(length as u64);
     while payload.len() < length {
