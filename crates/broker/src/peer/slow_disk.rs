@@ -9,6 +9,8 @@ use super::Peer;
 
 /// Ticks for which the leader's disk may lag behind the commit index.
 const OWN_LAG_TICKS_MAX: u32 = 10;
+/// Ticks in a row for which a follower may lag behind. On a busy machine, each one does so now and then.
+const FOLLOWER_LAG_TICKS_MAX: u32 = OWN_LAG_TICKS_MAX / 2;
 /// Ticks for which a replica counts as slow after it lagged behind.
 const SLOW_TICKS: u64 = 100;
 
@@ -17,9 +19,9 @@ const SLOW_TICKS: u64 = 100;
 pub(super) struct DiskLag {
     /// The commit index of the previous tick.
     committed: u64,
-    /// For how many ticks in a row the leader's disk has lacked entries that were committed a tick earlier.
-    own_lag_ticks: u32,
-    /// The last tick at which each other replica lacked such entries.
+    /// For how many ticks in a row a replica has lacked entries that were committed a tick earlier.
+    lag_ticks: BTreeMap<ReplicaId, u32>,
+    /// The last tick at which each other replica had lagged for too long.
     slow: BTreeMap<ReplicaId, u64>,
 }
 
@@ -27,17 +29,18 @@ impl DiskLag {
     /// Checks the log index that each replica has on disk, once per tick. Returns whether the leader's disk is too
     /// slow.
     fn update(&mut self, own: ReplicaId, matched: &[(ReplicaId, u64)], commit: u64, tick: u64) -> bool {
-        let mut behind = false;
-        for (replica, _) in matched.iter().filter(|(_, matched)| *matched < self.committed) {
-            if *replica == own {
-                behind = true;
-            } else {
+        let behind = matched.iter().filter(|(_, matched)| *matched < self.committed);
+        let longer = |(replica, _): &(ReplicaId, u64)| {
+            (*replica, self.lag_ticks.get(replica).map_or(1, |ticks| ticks.saturating_add(1)))
+        };
+        self.lag_ticks = behind.map(longer).collect();
+        for (replica, ticks) in &self.lag_ticks {
+            if *replica != own && *ticks >= FOLLOWER_LAG_TICKS_MAX {
                 self.slow.insert(*replica, tick);
             }
         }
-        self.own_lag_ticks = if behind { self.own_lag_ticks + 1 } else { 0 };
         self.committed = commit;
-        self.own_lag_ticks >= OWN_LAG_TICKS_MAX
+        self.lag_ticks.get(&own).is_some_and(|ticks| *ticks >= OWN_LAG_TICKS_MAX)
     }
 
     /// Whether a replica lagged behind recently.
@@ -60,7 +63,7 @@ impl Peer {
             if !leadership.disk_lag.update(own, &matched, commit, tick) {
                 continue;
             }
-            leadership.disk_lag.own_lag_ticks = 0;
+            leadership.disk_lag.lag_ticks.remove(&own);
             if let Some(best) = self.best_successor(shard).filter(|_| !self.shards.is_transferring(shard)) {
                 self.shards.transfer(shard, best);
             }
@@ -97,12 +100,23 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_lagged_counts_as_slow_for_a_while() {
+    fn a_follower_that_kept_lagging_counts_as_slow_for_a_while() {
         let mut disk_lag = DiskLag::default();
-        disk_lag.update(OWN, &[(OWN, 10), (OTHER, 0)], 10, 1);
-        assert!(!disk_lag.is_slow(OTHER, 1));
-        disk_lag.update(OWN, &[(OWN, 20), (OTHER, 9)], 20, 2);
-        assert!(disk_lag.is_slow(OTHER, 3));
-        assert!(!disk_lag.is_slow(OTHER, 2 + SLOW_TICKS));
+        for tick in 1..=6 {
+            assert!(!disk_lag.is_slow(OTHER, tick));
+            disk_lag.update(OWN, &[(OWN, 10), (OTHER, 9)], 10, tick);
+        }
+        assert!(disk_lag.is_slow(OTHER, 7));
+        assert!(!disk_lag.is_slow(OTHER, 6 + SLOW_TICKS));
+    }
+
+    #[test]
+    fn a_follower_that_lags_now_and_then_is_not_slow() {
+        let mut disk_lag = DiskLag::default();
+        for tick in 1..100 {
+            let matched = if tick % 4 == 0 { tick } else { 0 };
+            disk_lag.update(OWN, &[(OWN, tick), (OTHER, matched)], tick, tick);
+            assert!(!disk_lag.is_slow(OTHER, tick));
+        }
     }
 }
