@@ -29,7 +29,7 @@ pub(crate) mod rates;
 pub(crate) mod read_cache;
 pub(crate) mod reader;
 pub(crate) mod ready;
-pub(crate) mod remote_leaders;
+pub(crate) mod reported_leaders;
 pub(crate) mod shared_hosts;
 pub(crate) mod subscription;
 #[cfg(test)]
@@ -192,7 +192,7 @@ pub(crate) struct Service {
     pub readiness: Readiness,
     pub plan_cache: PlanCache,
     pub whole_view: WholeViewCache,
-    pub remote_leaders: remote_leaders::RemoteLeaders,
+    pub reported_leaders: reported_leaders::ReportedLeaders,
     pub round_robin: RoundRobin,
     pub atomic_ids: atomic::IdPool,
     pub feeds: Feeds,
@@ -218,7 +218,7 @@ impl Service {
             readiness: Readiness::default(),
             plan_cache: PlanCache::default(),
             whole_view: WholeViewCache::default(),
-            remote_leaders: remote_leaders::RemoteLeaders::default(),
+            reported_leaders: reported_leaders::ReportedLeaders::default(),
             round_robin: RoundRobin::default(),
             atomic_ids: atomic::IdPool::default(),
             feeds: Feeds::new(FOLLOWED_PARTITIONS_MAX, config.chunk_bytes_max),

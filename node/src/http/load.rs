@@ -23,12 +23,9 @@ const PARTITIONS_MAX: usize = 32;
 pub(super) async fn measure(broker: &BrokerClient) -> ClusterLoad {
     let view = broker.view();
     let states = MemberStates::new(&view);
-    let has_reports = view.meta.feature_level >= feature::BALANCING;
-    let members = view.meta.members.keys().copied();
-    let nodes = members
-        .filter(|node| *node == view.status.node || (has_reports && states.is_up(*node) != Some(false)));
+    let nodes = states.to_ask(feature::BALANCING);
     let select = |answer| if let Answer::NodeLoad(report) = answer { Some(report) } else { None };
-    let reports = broker.request_each(nodes.collect(), |node| Request::NodeLoad { node }, select).await;
+    let reports = broker.request_each(nodes, |node| Request::NodeLoad { node }, select).await;
     let mut load = ClusterLoad::default();
     let mut partitions = BTreeMap::<(TopicId, u16), Traffic>::new();
     for member in states.members() {

@@ -44,12 +44,9 @@ pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Res
 pub(super) async fn disks(broker: &BrokerClient) -> Response {
     let view = broker.view();
     let states = MemberStates::new(&view);
-    let has_reports = view.meta.feature_level >= feature::USAGE_REPORTS;
-    let members = view.meta.members.keys().copied();
-    let nodes = members
-        .filter(|node| *node == view.status.node || (has_reports && states.is_up(*node) != Some(false)));
+    let nodes = states.to_ask(feature::USAGE_REPORTS);
     let select = |answer| if let Answer::NodeDisk(disk) = answer { Some(disk) } else { None };
-    let reports = broker.request_each(nodes.collect(), |node| Request::NodeDisk { node }, select).await;
+    let reports = broker.request_each(nodes, |node| Request::NodeDisk { node }, select).await;
     let mut list = DiskList::default();
     for member in states.members() {
         let Some(Some(report)) = reports.get(&member.node) else { continue };

@@ -66,7 +66,7 @@ struct Brokers<'c> {
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
     is_isolated: bool,
-    /// See [`crate::service::remote_leaders`].
+    /// See [`crate::service::reported_leaders`].
     reported_leaders: BTreeMap<ShardId, NodeId>,
 }
 
@@ -147,7 +147,7 @@ pub(super) async fn find_coordinator(
     for key in keys {
         let found = match request.key_type {
             GROUP => coordinator(&context, &key).await,
-            TRANSACTION => transaction_coordinator(&context, &key).await,
+            TRANSACTION => transaction_coordinator(&context, &key, version).await,
             _ => Err((ErrorCode::InvalidRequest.into(), "hcube has no share groups".to_owned())),
         };
         let coordinator = Coordinator::default().with_key(key);
@@ -198,10 +198,15 @@ async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broke
 async fn transaction_coordinator(
     context: &KafkaContext,
     name: &KafkaString,
+    version: i16,
 ) -> Result<Broker, (i16, String)> {
     let unavailable = |detail: &str| (ErrorCode::CoordinatorNotAvailable.into(), detail.to_owned());
     let id = context.broker.transactional_id(name.as_str()).map_err(|problem| match problem.code {
         Code::NotReady => unavailable(&problem.detail),
+        // librdkafka, which sends this version, retries after all other codes. It prints the message.
+        Code::InvalidName if version == 2 => {
+            (ErrorCode::TransactionalIdAuthorizationFailed.into(), problem.detail.to_string())
+        }
         _ => (transactions::code(&problem, false), problem.detail.to_string()),
     })?;
     if let Some(address) = &context.shared_address {
@@ -219,7 +224,7 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
     let names_leaders =
         context.shared_address.is_none() && request.topics.as_ref().is_none_or(|all| !all.is_empty());
     let reported_leaders = if names_leaders {
-        context.service.remote_leaders.get(&context.broker).await
+        context.service.reported_leaders.get(&context.broker).await
     } else {
         BTreeMap::new()
     };

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hcube_broker::Status;
 use hcube_broker::request::SlotStatus;
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -41,12 +42,9 @@ impl WholeViewCache {
     }
 }
 
-/// Asks all members, except for those that this peer knows to be down.
 async fn request_reports(broker: &BrokerClient) -> Reports {
-    let view = broker.view();
-    let states = MemberStates::new(&view);
-    let nodes = view.meta.members.keys().copied().filter(|node| states.is_up(*node) != Some(false));
-    let statuses = broker.slot_statuses(nodes.collect()).await;
+    let nodes = MemberStates::new(&broker.view()).to_ask(feature::BASE);
+    let statuses = broker.slot_statuses(nodes).await;
     statuses.into_iter().filter_map(|(node, slots)| Some((node, slots?))).collect()
 }
 
