@@ -95,8 +95,10 @@ fn reason(plan: &Plan, step: &PlannedMove) -> &'static str {
         "a peer leaves"
     } else if step.add.is_empty() {
         "to spread the leaders"
+    } else if plan.edges_added.iter().any(|[_, joining]| step.add.contains(joining)) {
+        "a peer joins"
     } else {
-        "to spread the replicas over the peers that stay"
+        "to spread the topics evenly"
     }
 }
 
@@ -138,6 +140,8 @@ mod tests {
             reason(&plan, &PlannedMove { add, remove, ..step(0, None) })
         };
         assert_eq!(reason_of(&[1], &[3]), "a peer leaves");
+        assert_eq!(reason_of(&[2], &[0]), "a peer joins");
+        assert_eq!(reason_of(&[1], &[0]), "to spread the topics evenly");
         assert_eq!(reason_of(&[1], &[1]), "a disk was replaced");
         assert_eq!(reason_of(&[1, 2], &[]), "the number of replicas changes");
         assert_eq!(reason_of(&[], &[]), "to spread the leaders");
