@@ -54,6 +54,8 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
             snapshot => snapshots.push(snapshot?),
         }
     }
+    let details: Vec<_> = snapshots.iter().map(|snapshot| &snapshot.details).collect();
+    snapshot::report_withheld(&client, &details, output).await;
     let mut backup = Backup { client, topics, kafka, files: BackupWriter::create(&directory)?, output };
     let bar =
         output.progress_bar(snapshots.iter().map(|snapshot| snapshot.details.messages()).sum(), "messages");

@@ -10,12 +10,13 @@ use std::time::Duration;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use hcube_api::cursor::Cursor;
+use hcube_api::headers::HighWatermarks;
 use hcube_api::label::Label;
 use hcube_api::messages::{Message, PullQuery, Start, unknown_partition};
 use hcube_api::topics::{Partition, TopicDescription};
 use hcube_api::{Code, Problem};
 use hcube_cli_common::output::{Output, message_count};
-use hcube_client::{Client, Error, Name, Pulled};
+use hcube_client::{Client, Error, Name};
 use tokio::time::timeout;
 
 use crate::args::ReadArgs;
@@ -195,7 +196,7 @@ impl<'c> StoredMessages<'c> {
                 self.has_late = true;
                 continue;
             };
-            partition.add(pulled);
+            partition.add(pulled.messages, &pulled.next, &pulled.high_watermarks);
             if let Some(head) = partition.messages.front() {
                 self.heads.push(Reverse((head.timestamp_ms, index)));
             }
@@ -266,6 +267,8 @@ impl StoredPartition {
             // The peer refuses an offset beyond the end.
             Start::Offset(from) => from < new.end || from > high_watermark,
             Start::Latest => false,
+            // Only the peer knows the times of the messages behind an open transaction.
+            Start::Timestamp(_) => true,
             _ => first < new.end,
         };
         match new.from {
@@ -284,17 +287,19 @@ impl StoredPartition {
         self.messages.drain(..count.min(usize::try_from(limit).unwrap_or(usize::MAX))).collect()
     }
 
-    fn add(&mut self, pulled: Pulled) {
-        let next = pulled.next.get(self.partition).unwrap_or(self.end);
+    fn add(&mut self, messages: Vec<Message>, next: &Cursor, ends: &HighWatermarks) {
+        let next = next.get(self.partition).unwrap_or(self.end);
         if self.end == u64::MAX {
-            self.end = pulled.high_watermarks.0.get(&self.partition).copied().unwrap_or(next);
+            self.end = ends.0.get(&self.partition).copied().unwrap_or(next);
         }
-        if pulled.messages.is_empty() {
+        let is_empty = messages.is_empty();
+        if is_empty {
             // A replica that lags behind has no more.
             self.end = self.end.min(next);
         }
-        self.messages.extend(pulled.messages.into_iter().filter(|message| message.offset < self.end));
-        self.from = Start::Offset(next.min(self.end));
+        self.messages.extend(messages.into_iter().filter(|message| message.offset < self.end));
+        // A start behind an open transaction is after the end.
+        self.from = Start::Offset(if is_empty { next } else { next.min(self.end) });
         self.skips_deleted = true;
     }
 
@@ -488,5 +493,14 @@ mod tests {
         assert_eq!(reads(Start::Latest, None), (false, Some(9)));
         assert_eq!(reads(Start::Offset(9), None), (false, Some(9)));
         assert_eq!(reads(Start::Offset(10), None), (true, Some(10)), "the peer reports the error");
+    }
+
+    #[test]
+    fn a_start_behind_an_open_transaction_is_kept() {
+        let (mut stored, _) = StoredPartition::new(&partition(0, 0, 7), &Start::Offset(14), None);
+        let mut next = Cursor::new(TopicId(7));
+        next.set(0, 14);
+        stored.add(Vec::new(), &next, &HighWatermarks::default());
+        assert_eq!((stored.position(), stored.has_more()), (Some(14), false));
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use anyhow::bail;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hcube_api::Code;
 use hcube_api::media::PublishFormat;
 use hcube_api::messages::{Headers, ParsedMessage, PublishLimits};
 use hcube_api::transactions::AtomicQuery;
@@ -53,10 +52,7 @@ pub async fn run(args: &PublishArgs, connection: &Connection, output: &Output) -
     };
     let ack = match published {
         Ok(ack) => ack,
-        // The request that has fenced this one may have the same sequence.
-        Err(error) if error.maybe_executed() || error.code() == Some(Code::Fenced) => {
-            return Err(unknown(&error.to_string()));
-        }
+        Err(error) if error.maybe_executed() => return Err(unknown(&error.to_string())),
         Err(error) => return Err(anyhow::Error::new(at_input_line(error, &body.lines)).context(NOTHING)),
     };
     // With a random name, a duplicate can only be a retry of this command.

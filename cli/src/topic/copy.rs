@@ -29,6 +29,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         kafka_groups = KafkaGroups::read(&client, Some(from)).await?.take(from);
     }
     let source = snapshot::details(&client, from).await?;
+    snapshot::report_withheld(&client, &[&source], output).await;
     // The target is only created if the source can be read.
     let client = connection.patient_client()?;
     let mut reader = SnapshotReader::new(&client, &source);

@@ -9,6 +9,7 @@ use hcube_api::headers::HighWatermarks;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::TopicDetails;
+use hcube_cli_common::output::Output;
 use hcube_client::{Client, Name};
 use hcube_core::meta::TypedSettings;
 use tokio::time::{Instant, sleep};
@@ -39,6 +40,25 @@ pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetai
             bail!("partition {number} of {topic} has no leader; find the cause with `hcube doctor`");
         }
         sleep(Duration::from_millis(250)).await;
+    }
+}
+
+/// Warns if open transactions keep messages of these topics from a copy. Call it after their details were read.
+pub async fn report_withheld(client: &Client, topics: &[&TopicDetails], output: &Output) {
+    let topics: Vec<&Name> = topics
+        .iter()
+        .filter(|details| had_transactions(details))
+        .map(|details| &details.topic.name)
+        .collect();
+    if topics.is_empty() {
+        return;
+    }
+    let open = client.transactions().await.map(|list| list.transactions).unwrap_or_default();
+    let is_held = |name: &&Name| open.iter().flat_map(|open| &open.topics).any(|held| held.topic == **name);
+    for name in topics.into_iter().filter(is_held) {
+        output.info(format_args!(
+            "not kept: the messages of {name} that wait behind an open transaction; see `hcube transaction list`"
+        ));
     }
 }
 

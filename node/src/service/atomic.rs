@@ -79,13 +79,15 @@ pub(crate) async fn publish_atomically(
     sequence: Option<(Name, u64)>,
 ) -> Result<AtomicAck, Problem> {
     let borrowed = ids.borrow();
+    let has_sequence = sequence.is_some();
+    let before_commit = |problem| before_commit(problem, has_sequence);
     let id = broker.transactional_id(&match &sequence {
         Some((publisher, _)) => format!("hcube.atomic.{publisher}"),
         None => format!("hcube.atomic-{}-{}", broker.handle.status().node, borrowed.1),
     })?;
     let mut partitions = Vec::new();
     for messages in topics {
-        broker.allow_transactions(&messages.topic).await.map_err(without_effect)?;
+        broker.allow_transactions(&messages.topic).await.map_err(before_commit)?;
         let (topic, default) = (Arc::clone(&messages.topic), round_robin.next(messages.topic.partitions));
         partitions.extend(
             distribute(messages, default)?
@@ -95,14 +97,14 @@ pub(crate) async fn publish_atomically(
     }
     let mut ack = AtomicAck::default();
     let Some(producer) =
-        begin(broker, &id, sequence.map(|(_, number)| number)).await.map_err(without_effect)?
+        begin(broker, &id, sequence.map(|(_, number)| number)).await.map_err(before_commit)?
     else {
         ack.duplicate = true;
         return Ok(ack);
     };
     let transaction = TransactionRef { id, producer, joins: true };
     let mut unfinished = Unfinished(broker, Some(&transaction));
-    ack.acks = append(broker, &transaction, partitions).await.map_err(without_effect)?;
+    ack.acks = append(broker, &transaction, partitions).await.map_err(before_commit)?;
     match broker.transact(&transaction.id, decision(producer, true)).await {
         Ok(_) => {
             unfinished.1 = None;
@@ -174,17 +176,20 @@ async fn append(
 }
 
 /// Before the commit, a step with an unknown outcome is just a failure.
-fn without_effect(problem: Problem) -> Problem {
+fn before_commit(problem: Problem, has_sequence: bool) -> Problem {
     match problem.code {
-        Code::PublishUnknown | Code::Timeout | Code::SequenceGap | Code::UnknownProducer => Problem::new(
-            Code::NoLeader,
-            "a leader did not respond in time, and no message is committed; retry",
-        )
-        .retry_after_ms(RETRY_AFTER_MS),
-        Code::Fenced => Problem::new(
-            Code::Fenced,
-            "no message is committed, because the request took too long, or another one of the same publisher has begun; retry",
+        Code::Fenced if has_sequence => Problem::new(
+            Code::PublishUnknown,
+            "this request took too long, or another one of the same publisher has begun, which may commit the sequence; a repeated \
+             request learns the outcome",
         ),
+        Code::PublishUnknown | Code::Timeout | Code::SequenceGap | Code::UnknownProducer | Code::Fenced => {
+            Problem::new(
+                Code::NoLeader,
+                "a leader did not respond in time, and no message is committed; retry",
+            )
+            .retry_after_ms(RETRY_AFTER_MS)
+        }
         _ => problem,
     }
 }

@@ -1,5 +1,7 @@
 //! Reads topics by key. For each partition that its clients read so, a peer keeps the offset of each key, and follows the log on demand.
 
+mod withheld;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,6 +16,7 @@ use hcube_core::ids::TopicId;
 use hcube_core::key::{KeyDigest, KeyHasher};
 use tokio::time::Instant;
 
+use self::withheld::end_after_key;
 use super::blocking::run_blocking;
 use super::error::not_ready;
 use super::reader::{ReadLimits, TopicChunk, TopicReader, damaged};
@@ -180,7 +183,7 @@ impl KeyIndexes {
     /// The latest message of a key, unless that is a tombstone. It sees all publishes that were acknowledged before.
     ///
     /// # Errors
-    /// `limit-reached`; `not-ready` while the index is built; those of a read.
+    /// `limit-reached`; `not-ready` while the index is built, or the key waits behind an open transaction; those of a read.
     pub async fn get(
         &self,
         reader: &TopicReader,
@@ -195,7 +198,7 @@ impl KeyIndexes {
             reader.read_stored(partition, StartPosition::Latest, END),
             read_at(reader, partition, guess)
         )?;
-        let mut end = end.high_watermark;
+        let mut end = end_after_key(reader, &end, key).await?;
         loop {
             self.catch_up(reader, partition, &index, end).await?;
             if offset() != guess {

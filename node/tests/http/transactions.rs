@@ -57,7 +57,12 @@ impl Transactor {
     /// Writes the first message of a transaction.
     async fn write(&mut self, topic: &str, value: &'static str) -> ErrorCode {
         let mut batch = Vec::new();
-        kafka::encode(&mut batch, 0, 0, &[Record { value: value.into(), ..Record::default() }]);
+        kafka::encode(
+            &mut batch,
+            0,
+            0,
+            &[Record { key: Some(value.into()), value: value.into(), ..Record::default() }],
+        );
         batch[22] = 0x10;
         batch[43..57]
             .copy_from_slice(&[&self.number.to_be_bytes()[..], &self.epoch.to_be_bytes(), &[0; 4]].concat());
@@ -171,6 +176,47 @@ async fn each_kind_of_reader_sees_its_part_of_committed_aborted_and_open_transac
         (&topic["compaction"]["mode"], &topic["compaction"]["partitions"][0]["messages"]),
         (&json!("never"), &json!(2))
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_by_key_waits_only_for_acknowledged_messages_of_its_key() {
+    let cube = TestHypercube::new(3).await;
+    cube.create("t", 1).await;
+    let settings = json!({ "settings": { "cleanup.policy": "compact" } }).to_string();
+    assert_eq!(send(cube.request(0, Method::PATCH, "/v1/topics/t").body(settings)).await.status, 200);
+    let mut producer = Transactor::start(connect(&cube, 0).await).await.unwrap();
+    assert_eq!(producer.write("t", "open").await, ErrorCode::None);
+    assert_eq!(send(cube.post(1, "/v1/topics/t/messages?key=plain").body("stored")).await.status, 200);
+    let get = async |key: &str| send(cube.get(2, &format!("/v1/topics/t/keys/{key}"))).await;
+    assert_eq!([get("open").await.status, get("other").await.status], [404; 2]);
+    assert_eq!(get("plain").await.code(), "not-ready");
+    assert_eq!(producer.end(false).await, ErrorCode::None);
+    eventually("the plain message", async || {
+        let status = get("plain").await.status;
+        assert_ne!(status, 404);
+        (status == 200).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_time_skips_older_messages_behind_an_open_transaction() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    let mut producer = Transactor::start(connect(&cube, 0).await).await.unwrap();
+    assert_eq!(producer.write("t", "open").await, ErrorCode::None);
+    let publish =
+        async |value: &'static str| send(cube.post(0, "/v1/topics/t/messages").body(value)).await.status;
+    assert_eq!(publish("older").await, 200);
+    let read =
+        async |from: &str| send(cube.get(0, &format!("/v1/topics/t/messages?from={from}"))).await.json();
+    let start = read("2100-01-01T00:00:00Z").await;
+    assert_eq!(publish("newer").await, 200);
+    assert_eq!(producer.end(true).await, ErrorCode::None);
+    let first = eventually("a message", async || {
+        read(start["next"].as_str().unwrap()).await["messages"].get(0).cloned()
+    });
+    assert_eq!(first.await["value"], "newer");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -157,9 +157,13 @@ impl Peer {
             StartPosition::Earliest => no_record_at(start),
             StartPosition::Latest if is_final => Ok(self.no_records(shard, pull, end)),
             StartPosition::Timestamp(timestamp_ms) if is_final => {
-                match state.chunk_at_timestamp(timestamp_ms).filter(|chunk| chunk.first.max(start) < end) {
-                    Some(chunk) => read(chunk.first.max(start), timestamp_ms),
-                    None => Ok(self.no_records(shard, pull, end)),
+                // Records that wait behind an open transaction may be older too.
+                let is_open = state.end_for(Isolation::Committed) < state.next_offset();
+                let after_all = if is_open { state.next_offset() } else { end };
+                match state.chunk_at_timestamp(timestamp_ms).map(|chunk| chunk.first.max(start)) {
+                    Some(first) if first < end => read(first, timestamp_ms),
+                    Some(first) => Ok(self.no_records(shard, pull, first.min(after_all))),
+                    None => Ok(self.no_records(shard, pull, after_all)),
                 }
             }
             StartPosition::Latest | StartPosition::Timestamp(_) => Ok(decide_later()),

@@ -19,7 +19,7 @@ impl Client {
     /// is known, and you may repeat the call. Without it, [`Error::maybe_executed`] says whether the messages may be committed.
     ///
     /// # Errors
-    /// `unknown-topic`; `message-too-large`, `batch-too-large`; `fenced` if another request of the publisher runs; see [`Error`].
+    /// `unknown-topic`; `message-too-large`, `batch-too-large`; see [`Error`].
     pub async fn publish_atomic(
         &self,
         messages: &[(Name, Record)],

@@ -10,7 +10,7 @@ use crate::messages::IncomingMessage;
 use crate::transactions::{AtomicAck, TransactionList};
 use crate::{media, paths};
 
-const PUBLISH: [Code; 11] = [
+const PUBLISH: [Code; 10] = [
     Code::InvalidName,
     Code::UnknownTopic,
     Code::UnknownPartition,
@@ -18,7 +18,6 @@ const PUBLISH: [Code; 11] = [
     Code::InvalidJson,
     Code::MessageTooLarge,
     Code::BatchTooLarge,
-    Code::Fenced,
     Code::LimitReached,
     Code::DiskFull,
     Code::PublishUnknown,
