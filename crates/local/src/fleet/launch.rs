@@ -86,7 +86,7 @@ impl Fleet {
             Lifetime::Attached => command.arg("--end-with-stdin").stdin(Stdio::piped()),
         };
         // These settings are for peers outside of `hcube local`; here they differ for each peer.
-        for variable in ["HCUBE_PEER_ADDRESS", "HCUBE_TLS_DIR", "HCUBE_INSECURE"] {
+        for variable in ["HCUBE_PEER_ADDRESS", "HCUBE_ZONE", "HCUBE_TLS_DIR", "HCUBE_INSECURE"] {
             command.env_remove(variable);
         }
         // A separate process group: Ctrl-C at the terminal must only reach this command, which then stops its peers.
