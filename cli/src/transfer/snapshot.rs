@@ -47,7 +47,7 @@ pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetai
 pub async fn report_withheld(client: &Client, topics: &[&TopicDetails], output: &Output) {
     let topics: Vec<&Name> = topics
         .iter()
-        .filter(|details| had_transactions(details))
+        .filter(|details| was_compacted(details) || had_transactions(details))
         .map(|details| &details.topic.name)
         .collect();
     if topics.is_empty() {

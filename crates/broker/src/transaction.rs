@@ -211,6 +211,8 @@ pub enum Isolation {
     Committed,
     /// Kafka's `read_uncommitted`: also open and aborted ones. A response may end with a hole.
     Uncommitted,
+    /// Committed and open ones, for reads by key. A response may end with a hole.
+    Unaborted,
 }
 
 /// Where a partition with transactions ends for Kafka's readers.

@@ -16,8 +16,7 @@ use hcube_core::ids::TopicId;
 use hcube_core::key::{KeyDigest, KeyHasher};
 use tokio::time::Instant;
 
-use self::withheld::end_after_key;
-use super::blocking::run_blocking;
+use super::blocking::{run_blocking, run_expanding};
 use super::error::not_ready;
 use super::reader::{ReadLimits, TopicChunk, TopicReader, damaged};
 
@@ -167,14 +166,7 @@ impl KeyIndexes {
             }
             let chunk = reader.read_stored(partition, StartPosition::Offset(next), SCAN).await?;
             let (hasher, target) = (self.hasher, Arc::clone(index));
-            let is_large = chunk.batches.iter().any(|stored| hcube_core::record::is_large(&stored.batch));
-            let bytes = chunk.bytes();
-            let add = move || target.add(hasher, &chunk);
-            if is_large {
-                super::blocking::run_expanding(add).await?
-            } else {
-                run_blocking(bytes, add).await?
-            };
+            decode(chunk, move |chunk| target.add(hasher, chunk)).await?;
             self.make_room(reader, partition)?;
         }
         Ok(())
@@ -183,7 +175,7 @@ impl KeyIndexes {
     /// The latest message of a key, unless that is a tombstone. It sees all publishes that were acknowledged before.
     ///
     /// # Errors
-    /// `limit-reached`; `not-ready` while the index is built, or the key waits behind an open transaction; those of a read.
+    /// `limit-reached`; `not-ready` while the index is built; those of [`withheld::latest`].
     pub async fn get(
         &self,
         reader: &TopicReader,
@@ -198,7 +190,16 @@ impl KeyIndexes {
             reader.read_stored(partition, StartPosition::Latest, END),
             read_at(reader, partition, guess)
         )?;
-        let mut end = end_after_key(reader, &end, key).await?;
+        let with_open = end.ends.filter(|ends| ends.committed < ends.uncommitted);
+        let mut end = end.high_watermark;
+        if let Some(ends) = with_open {
+            let withheld = withheld::latest(reader, partition, end..ends.uncommitted, key).await?;
+            // What has become visible meanwhile may have been compacted during the search. The index has its successor.
+            end = reader.read_stored(partition, StartPosition::Latest, END).await?.high_watermark;
+            if let Some(message) = withheld.filter(|message| message.offset >= end) {
+                return Ok(Some(message).filter(|message| !message.record.has_null_value()));
+            }
+        }
         loop {
             self.catch_up(reader, partition, &index, end).await?;
             if offset() != guess {
@@ -261,6 +262,17 @@ impl KeyIndexes {
         }
         Ok(page)
     }
+}
+
+/// Runs a function that decodes all records of a chunk.
+async fn decode<T: Send + 'static>(
+    chunk: TopicChunk,
+    visit: impl FnOnce(&TopicChunk) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let is_large = chunk.batches.iter().any(|stored| hcube_core::record::is_large(&stored.batch));
+    let bytes = chunk.bytes();
+    let run = move || visit(&chunk);
+    if is_large { run_expanding(run).await } else { run_blocking(bytes, run).await }
 }
 
 enum Read {

@@ -34,21 +34,26 @@ fn text(text: &str) -> KafkaString {
     text.to_owned().into()
 }
 
-/// A producer of KIP-890 with the ID `copier`.
+/// A producer of KIP-890.
 struct Transactor {
     client: KafkaClient,
+    id: &'static str,
     number: i64,
     epoch: i16,
 }
 
 impl Transactor {
-    async fn start(mut client: KafkaClient) -> Result<Self, ErrorCode> {
-        let init = InitProducerIdRequestData::default().with_transactional_id(Some(text("copier")));
+    async fn start(client: KafkaClient) -> Result<Self, ErrorCode> {
+        Self::named(client, "copier").await
+    }
+
+    async fn named(mut client: KafkaClient, id: &'static str) -> Result<Self, ErrorCode> {
+        let init = InitProducerIdRequestData::default().with_transactional_id(Some(text(id)));
         let init = init.with_transaction_timeout_ms(60_000).with_producer_id(-1).with_producer_epoch(-1);
         let response = call!(client, InitProducerId, 5, init, InitProducerIdResponseData);
         match response.error_code.into() {
             ErrorCode::None => {
-                Ok(Self { client, number: response.producer_id, epoch: response.producer_epoch })
+                Ok(Self { client, id, number: response.producer_id, epoch: response.producer_epoch })
             }
             code => Err(code),
         }
@@ -56,6 +61,10 @@ impl Transactor {
 
     /// Writes the first message of a transaction.
     async fn write(&mut self, topic: &str, value: &'static str) -> ErrorCode {
+        self.write_at(topic, value, 0).await
+    }
+
+    async fn write_at(&mut self, topic: &str, value: &'static str, sequence: i32) -> ErrorCode {
         let mut batch = Vec::new();
         kafka::encode(
             &mut batch,
@@ -64,14 +73,15 @@ impl Transactor {
             &[Record { key: Some(value.into()), value: value.into(), ..Record::default() }],
         );
         batch[22] = 0x10;
-        batch[43..57]
-            .copy_from_slice(&[&self.number.to_be_bytes()[..], &self.epoch.to_be_bytes(), &[0; 4]].concat());
+        batch[43..57].copy_from_slice(
+            &[&self.number.to_be_bytes()[..], &self.epoch.to_be_bytes(), &sequence.to_be_bytes()].concat(),
+        );
         let crc = crc32c::crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
         let partitions = vec![PartitionProduceData::default().with_records(Some(batch.into()))];
         let topics = vec![TopicProduceData::default().with_name(text(topic)).with_partition_data(partitions)];
         let produce = ProduceRequestData::default()
-            .with_transactional_id(Some(text("copier")))
+            .with_transactional_id(Some(text(self.id)))
             .with_acks(-1)
             .with_topic_data(topics);
         call!(self.client, Produce, 12, produce, ProduceResponseData).responses[0].partition_responses[0]
@@ -82,7 +92,7 @@ impl Transactor {
     async fn commit_offset(&mut self, offset: i64, generation: i32) -> ErrorCode {
         let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
         let commit = TxnOffsetCommitRequestData::default()
-            .with_transactional_id(text("copier"))
+            .with_transactional_id(text(self.id))
             .with_group_id(text("g"))
             .with_producer_id(self.number)
             .with_producer_epoch(self.epoch)
@@ -108,7 +118,7 @@ impl Transactor {
     }
 
     async fn end(&mut self, commits: bool) -> ErrorCode {
-        let end = EndTxnRequestData::default().with_transactional_id(text("copier")).with_committed(commits);
+        let end = EndTxnRequestData::default().with_transactional_id(text(self.id)).with_committed(commits);
         let end = end.with_producer_id(self.number).with_producer_epoch(self.epoch);
         let response = call!(self.client, EndTxn, 5, end, EndTxnResponseData);
         (self.number, self.epoch) = (response.producer_id, response.producer_epoch);
@@ -179,7 +189,7 @@ async fn each_kind_of_reader_sees_its_part_of_committed_aborted_and_open_transac
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_by_key_waits_only_for_acknowledged_messages_of_its_key() {
+async fn a_read_by_key_sees_the_committed_messages_among_open_transactions() {
     let cube = TestHypercube::new(3).await;
     cube.create("t", 1).await;
     let settings = json!({ "settings": { "cleanup.policy": "compact" } }).to_string();
@@ -189,14 +199,23 @@ async fn a_read_by_key_waits_only_for_acknowledged_messages_of_its_key() {
     assert_eq!(send(cube.post(1, "/v1/topics/t/messages?key=plain").body("stored")).await.status, 200);
     let get = async |key: &str| send(cube.get(2, &format!("/v1/topics/t/keys/{key}"))).await;
     assert_eq!([get("open").await.status, get("other").await.status], [404; 2]);
-    assert_eq!(get("plain").await.code(), "not-ready");
-    assert_eq!(producer.end(false).await, ErrorCode::None);
-    eventually("the plain message", async || {
-        let status = get("plain").await.status;
-        assert_ne!(status, 404);
-        (status == 200).then_some(())
-    })
-    .await;
+    assert_eq!(get("plain").await.json()["value"], "stored");
+    assert_eq!(send(cube.request(1, Method::DELETE, "/v1/topics/t/keys/plain")).await.status, 200);
+    assert_eq!(get("plain").await.status, 404);
+    let mut second = Transactor::named(connect(&cube, 1).await, "second").await.unwrap();
+    for (key, commits, status) in [("aborted", false, 404), ("committed", true, 200)] {
+        assert_eq!(second.write("t", key).await, ErrorCode::None);
+        assert_eq!(get(key).await.status, 404);
+        assert_eq!(second.end(commits).await, ErrorCode::None);
+        assert_eq!(get(key).await.status, status);
+    }
+    // The first transaction commits with messages on both sides of an open one.
+    assert_eq!(second.write("t", "between").await, ErrorCode::None);
+    assert_eq!(producer.write_at("t", "last", 1).await, ErrorCode::None);
+    assert_eq!(producer.end(true).await, ErrorCode::None);
+    for (key, status) in [("open", 200), ("committed", 200), ("between", 404), ("last", 200)] {
+        assert_eq!(get(key).await.status, status, "{key}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -135,6 +135,10 @@ impl Peer {
         }
         let read = |from: u64, timestamp_ms: u64| self.read_step(shard, pull, from, timestamp_ms);
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
+        if pull.isolation == Isolation::Unaborted && !is_final {
+            // Any other replica may have missed an abort.
+            return Ok(decide_later());
+        }
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
             let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && self.is_fresh(shard);
             let is_beyond = self.is_beyond_replica(shard, pull);

@@ -57,7 +57,7 @@ pub enum Error {
     OutcomeUnknown,
     #[error("the node has no such replica")]
     ReplicaNotFound,
-    #[error("too many concurrent requests at this peer; retry later")]
+    #[error("this peer has too many requests, was paused or is shutting down; retry later")]
     Overloaded,
     /// The leader's disk is full.
     #[error(

@@ -38,7 +38,7 @@ impl PartitionState {
         let end = match isolation {
             Isolation::Visible => visible,
             Isolation::Committed => stable,
-            Isolation::Uncommitted => self.next_offset(),
+            Isolation::Uncommitted | Isolation::Unaborted => self.next_offset(),
         };
         end.max(self.log_start())
     }

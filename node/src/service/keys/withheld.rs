@@ -1,91 +1,104 @@
-//! Messages behind an open transaction are acknowledged, but cannot be read yet. A read by key waits for those of its key.
+//! An open transaction withholds acknowledged messages from the readers of the log, and so from the index of the keys. A read by key
+//! searches them. They include those of a transaction that is committed, but whose marker is still on its way.
 
-use std::time::Duration;
+use std::ops::Range;
 
 use bytes::Bytes;
 use hcube_api::Problem;
+use hcube_api::messages::Message;
 use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::{IsolatedEnds, Isolation};
-use hcube_core::ids::ProducerId;
-use tokio::time::{Instant, sleep};
+use hcube_broker::slot::OpenTransaction;
+use hcube_broker::transaction::Isolation;
+use tokio::time::Instant;
 
-use super::{END, SCAN, SCAN_TIME};
-use crate::service::blocking::run_expanding;
+use super::{Read, SCAN, SCAN_TIME, decode, read_at};
 use crate::service::error::not_ready;
 use crate::service::reader::{TopicChunk, TopicReader, damaged};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// A search for the last message of a key between the two ends.
+/// A search for the messages of a key that can be its latest one.
 struct WithheldSearch {
     key: Bytes,
-    ends: IsolatedEnds,
-    next: u64,
-    /// The producer of the oldest open transaction. Its messages are not acknowledged yet.
-    holder: Option<ProducerId>,
-    found: Option<u64>,
+    offsets: Range<u64>,
+    open: Vec<OpenTransaction>,
+    /// In order: the last offset of the key in each open transaction, with its place in `open`, and the last one outside of them.
+    found: Vec<(u64, Option<usize>)>,
 }
 
 impl WithheldSearch {
     fn examine(mut self, chunk: &TopicChunk) -> Result<Self, Problem> {
         let frames = chunk.stored_frames()?;
-        for frame in frames.iter().filter(|frame| frame.base_offset < self.ends.uncommitted) {
-            let producer = Some(frame.batch.producer().id).filter(|id| *id != ProducerId::NONE);
-            if frame.base_offset == self.ends.committed {
-                self.holder = producer;
-            }
-            if self.holder.is_some() && self.holder == producer {
-                continue;
-            }
+        for frame in frames.iter().filter(|frame| frame.base_offset < self.offsets.end) {
+            let producer = frame.batch.producer().id;
+            let transaction = self.open.iter().position(|open| {
+                open.records
+                    .is_some_and(|records| records.producer == producer && records.first <= frame.base_offset)
+            });
             let visited = frame.batch.each_key(|delta, record| {
                 if record.key == Some(&self.key[..]) {
-                    self.found = Some(frame.base_offset + u64::from(delta));
+                    self.found.retain(|(_, other)| *other != transaction);
+                    self.found.push((frame.base_offset + u64::from(delta), transaction));
                 }
             });
             visited.map_err(|error| damaged(&error))?;
         }
-        self.next = frames.last().map_or(u64::MAX, |frame| frame.end());
+        self.offsets.start = frames.last().map_or(u64::MAX, |frame| frame.end());
         Ok(self)
     }
 }
 
-/// An end of the partition that includes all acknowledged messages of a key. `end` is the response to a read at the latest offset.
+/// The last committed message of a key in these offsets. It may be a tombstone.
 ///
 /// # Errors
-/// `not-ready` if the transaction stays open; those of a read.
-pub(super) async fn end_after_key(
+/// `not-ready` if there are too many messages; those of a read, and of a request to a coordinator.
+pub(super) async fn latest(
     reader: &TopicReader,
-    end: &TopicChunk,
+    partition: u16,
+    offsets: Range<u64>,
     key: &[u8],
-) -> Result<u64, Problem> {
-    let Some(ends) = end.ends else { return Ok(end.high_watermark) };
-    let partition = end.partition;
+) -> Result<Option<Message>, Problem> {
+    let reader = &TopicReader { isolation: Isolation::Unaborted, leader: true, ..reader.clone() };
     let deadline = Instant::now() + SCAN_TIME;
-    let check_time = || {
-        if Instant::now() < deadline {
-            return Ok(());
+    'search: loop {
+        let search = search(reader, partition, offsets.clone(), key, deadline).await?;
+        for (offset, transaction) in search.found.iter().rev() {
+            if let Some(head) = transaction.map(|at| &search.open[at].head) {
+                let (state, _) = reader.broker.describe_transactional_id(head.id.clone()).await?;
+                match state.and_then(|state| state.transaction).filter(|known| known.serial == head.serial) {
+                    Some(known) if known.commits == Some(true) => {}
+                    Some(_) => continue,
+                    // It has ended meanwhile, so only the partition knows its outcome.
+                    None => continue 'search,
+                }
+            }
+            return Ok(match read_at(reader, partition, Some(*offset)).await? {
+                Read::Found(message) => Some(message),
+                Read::Gone { .. } => None,
+            });
         }
-        Err(not_ready(&format!(
-            "the latest message of this key may wait behind an open transaction in partition {partition} of {}; \
-             `hcube transaction list` names it",
-            reader.topic.name
-        )))
-    };
-    let uncommitted = TopicReader { isolation: Isolation::Uncommitted, ..reader.clone() };
-    let key = Bytes::copy_from_slice(key);
-    let mut search = WithheldSearch { key, ends, next: ends.committed, holder: None, found: None };
-    while search.next < ends.uncommitted {
-        check_time()?;
-        let chunk = uncommitted.read_stored(partition, StartPosition::Offset(search.next), SCAN).await?;
-        search = run_expanding(move || search.examine(&chunk)).await?;
+        return Ok(None);
     }
-    let Some(found) = search.found else { return Ok(end.high_watermark) };
-    loop {
-        let end = reader.read_stored(partition, StartPosition::Latest, END).await?;
-        if end.ends.is_none_or(|ends| ends.committed > found) {
-            return Ok(end.high_watermark);
+}
+
+async fn search(
+    reader: &TopicReader,
+    partition: u16,
+    offsets: Range<u64>,
+    key: &[u8],
+    deadline: Instant,
+) -> Result<WithheldSearch, Problem> {
+    // Before the reads: these then leave out each aborted transaction that is not in this list.
+    let (open, _) = reader.broker.open_transactions(&reader.topic, partition, false).await?;
+    let mut search = WithheldSearch { key: Bytes::copy_from_slice(key), offsets, open, found: Vec::new() };
+    while !search.offsets.is_empty() {
+        if Instant::now() > deadline {
+            return Err(not_ready(&format!(
+                "timed out searching the messages behind an open transaction in partition {partition} of {}; \
+                 `hcube transaction list` names it",
+                reader.topic.name
+            )));
         }
-        check_time()?;
-        sleep(POLL_INTERVAL).await;
+        let chunk = reader.read_stored(partition, StartPosition::Offset(search.offsets.start), SCAN).await?;
+        search = decode(chunk, |chunk| search.examine(chunk)).await?;
     }
+    Ok(search)
 }
