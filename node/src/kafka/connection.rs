@@ -1,5 +1,6 @@
 //! One connection: requests are served at the same time, and answered in their order, which clients rely on.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::iter::{from_fn, once};
 use std::sync::Arc;
@@ -36,6 +37,8 @@ use crate::service::rates::Throttle;
 
 /// Requests that are served at the same time. The connection is not read while there are more.
 const IN_FLIGHT_MAX: usize = 64;
+/// The same for their bytes. Without idempotence, librdkafka sends all that it has, which would only wait in memory.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The name of a client's library arrives before its login, so it is only decoded from a request up to this size.
 const SOFTWARE_BYTES_MAX: usize = 1024;
 
@@ -109,9 +112,12 @@ impl KafkaConnection {
         // The next request. Responses are sent while it waits to be admitted.
         let mut next: Option<BoxFuture<'_, io::Result<Serving>>> = None;
         let mut replies: FuturesOrdered<Serving> = FuturesOrdered::new();
+        // The sizes of the requests without a response.
+        let mut sizes = VecDeque::new();
         let mut is_reading = true;
         while is_reading || next.is_some() || !replies.is_empty() {
-            let reads = is_reading && next.is_none() && replies.len() < IN_FLIGHT_MAX;
+            let has_room = sizes.len() < IN_FLIGHT_MAX && sizes.iter().sum::<usize>() < IN_FLIGHT_BYTES_MAX;
+            let reads = is_reading && next.is_none() && has_room;
             tokio::select! {
                 biased;
                 () = closed(&mut phases), if is_reading => {
@@ -126,6 +132,7 @@ impl KafkaConnection {
                     let served = results.try_for_each(|reply| reply.map(|reply| complete.push(reply)));
                     self.send(&mut writer, &complete).await?;
                     served?;
+                    sizes.drain(..complete.len());
                     if complete.iter().any(|reply| reply.is_last) {
                         is_reading = false;
                         next = None;
@@ -136,7 +143,10 @@ impl KafkaConnection {
                     replies.push_back(serving?);
                 }
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
-                    Some((frame, memory)) => next = Some(Box::pin(self.begin(frame, memory, shared))),
+                    Some((frame, memory)) => {
+                        sizes.push_back(frame.len());
+                        next = Some(Box::pin(self.begin(frame, memory, shared)));
+                    }
                     None => {
                         shared.presence.is_closed.store(true, Ordering::Relaxed);
                         is_reading = false;
