@@ -20,6 +20,7 @@ mod compaction_thread;
 mod coordinator_thread;
 mod core_thread;
 mod deadline;
+mod deletion_thread;
 mod fatal;
 mod io_throttle;
 mod log_thread;
@@ -106,6 +107,10 @@ impl Engine {
         links: Links,
         metrics: &Arc<Metrics>,
     ) -> Result<Self, Error> {
+        let (deletions, deleted) = mpsc::sync_channel(deletion_thread::QUEUE_FILES);
+        let disk = &disk
+            .clone()
+            .with_deletions(deletions, deletion_thread::FREE_SEGMENTS_MIN * config.segment_bytes);
         let OpenedPeer { mut peer, log, storage, clock } = open_peer(config, disk, member)?;
         let listed = peer.meta().members.get(&member.node);
         let addresses =
@@ -164,6 +169,8 @@ impl Engine {
             throttle: Arc::clone(&throttle),
         };
         threads.spawn("maintenance", move || maintenance_thread.run())?;
+        let pace = Arc::clone(&throttle);
+        threads.spawn("deletion", move || deletion_thread::run(&deleted, &pace))?;
         let (compactions, steps) = mpsc::channel();
         let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
         threads.spawn("compaction", move || compaction_thread::run(&steps, &files, &core, &pace))?;

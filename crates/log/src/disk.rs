@@ -8,10 +8,12 @@ use std::io;
 /// Alignment of direct writes: no disk has larger blocks.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
+mod deleted;
 #[cfg(any(test, feature = "faulty"))]
 pub mod faulty;
 mod real;
 
+pub use deleted::DeletedFile;
 pub use real::{LockError, RealDisk};
 
 pub trait Disk: Clone + fmt::Debug + Send + Sync + 'static {

@@ -318,7 +318,7 @@ impl<D: Disk> Storage<D> {
             };
             next = row.end_offset();
             Some(
-                Batch::parse(row.batch.clone())
+                Batch::parse_stored(row.batch.clone())
                     .map_err(|error| damaged(&row, &error))
                     .map(|batch| (row, batch)),
             )

@@ -66,6 +66,10 @@ impl IoThrottle {
         self.shutdown.load(Relaxed)
     }
 
+    pub fn is_disabled(&self) -> bool {
+        self.disabled.load(Relaxed) || self.is_shut_down()
+    }
+
     /// Starts the budget of a job.
     pub fn begin(&self) -> WriteBudget<'_> {
         let start = (Instant::now(), self.log_bytes.load(Relaxed));
@@ -115,8 +119,7 @@ impl WriteBudget<'_> {
     }
 
     fn is_unthrottled(&self) -> bool {
-        let throttle = self.throttle;
-        throttle.disabled.load(Relaxed) || throttle.is_shut_down() || throttle.urgent_jobs.load(Relaxed) > 0
+        self.throttle.is_disabled() || self.throttle.urgent_jobs.load(Relaxed) > 0
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 
 #[cfg(target_os = "linux")]
 use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags, fallocate, fcntl_getfl, fcntl_setfl, statx};
@@ -13,12 +14,20 @@ use rustix::io::{Errno, retry_on_intr};
 
 #[cfg(target_os = "linux")]
 use super::BLOCK_BYTES;
+use super::deleted::{DeletedFile, keep_readable};
 use super::{Disk, File, zero};
 
 /// A data directory, locked by one process at a time.
 #[derive(Debug, Clone)]
 pub struct RealDisk {
     dir: Arc<LockedDir>,
+    deletions: Option<DeletionQueue>,
+}
+
+#[derive(Debug, Clone)]
+struct DeletionQueue {
+    files: SyncSender<DeletedFile>,
+    free_bytes_min: u64,
 }
 
 #[derive(Debug)]
@@ -44,10 +53,16 @@ impl RealDisk {
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, LockError> {
         let root = root.into();
         match Self::lock(&root) {
-            Ok(lock) => Ok(Self { dir: Arc::new(LockedDir { root, _lock: lock }) }),
+            Ok(lock) => Ok(Self { dir: Arc::new(LockedDir { root, _lock: lock }), deletions: None }),
             Err(fs::TryLockError::WouldBlock) => Err(LockError::InUse { path: root }),
             Err(fs::TryLockError::Error(source)) => Err(LockError::Io { path: root, source }),
         }
+    }
+
+    /// Leaves it to the receiver to free large deleted files, while the channel has room and the disk this much free space.
+    #[must_use]
+    pub fn with_deletions(self, files: SyncSender<DeletedFile>, free_bytes_min: u64) -> Self {
+        Self { deletions: Some(DeletionQueue { files, free_bytes_min }), ..self }
     }
 
     #[must_use]
@@ -77,11 +92,16 @@ impl Disk for RealDisk {
     type File = fs::File;
 
     fn create_new(&self, path: &str) -> io::Result<fs::File> {
-        fs::File::options().read(true).write(true).create_new(true).open(self.path(path))
+        fs::File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(self.path(path))
+            .and_then(keep_readable)
     }
 
     fn open(&self, path: &str) -> io::Result<fs::File> {
-        fs::File::options().read(true).write(true).open(self.path(path))
+        fs::File::options().read(true).write(true).open(self.path(path)).and_then(keep_readable)
     }
 
     fn exists(&self, path: &str) -> io::Result<bool> {
@@ -118,7 +138,17 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        fs::remove_file(self.path(path))
+        let has_space =
+            |queue: &&DeletionQueue| self.free_bytes().is_ok_and(|free| free >= queue.free_bytes_min);
+        let queue = self.deletions.as_ref().filter(has_space);
+        let file = queue.and_then(|_| self.open(path).ok());
+        fs::remove_file(self.path(path))?;
+        if let Some((queue, file)) = queue.zip(file.and_then(DeletedFile::new)) {
+            // The name must not return after a crash, with a part of its content.
+            self.sync_dir(path.rsplit_once('/').map_or("", |(dir, _)| dir))?;
+            let _freed_at_once = queue.files.try_send(file);
+        }
+        Ok(())
     }
 
     fn create_dir_all(&self, dir: &str) -> io::Result<()> {
