@@ -99,6 +99,40 @@ impl FrameHeader {
 
     /// Appends the frame to a buffer whose end is at `offset` of the segment. Returns the frame CRC.
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>, salt: Salt, offset: u32, payload: [&[u8]; 2]) -> u32 {
+        let header_crc = self.encode_fields(buffer, salt, offset);
+        let crc_at = buffer.len();
+        buffer.u32(0);
+        let payload_at = buffer.len();
+        buffer.extend_from_slice(payload[0]);
+        buffer.extend_from_slice(payload[1]);
+        buffer.extend_from_slice(self.padding());
+        let crc = crc32c::crc32c_append(header_crc, &buffer[payload_at..]);
+        buffer[crc_at..payload_at].copy_from_slice(&crc.to_le_bytes());
+        crc
+    }
+
+    /// Like [`Self::encode`], but leaves the second part of the payload and the padding to the caller.
+    pub(crate) fn encode_start(
+        &self,
+        buffer: &mut Vec<u8>,
+        salt: Salt,
+        offset: u32,
+        payload: [&[u8]; 2],
+    ) -> u32 {
+        let header_crc = self.encode_fields(buffer, salt, offset);
+        let crc =
+            [payload[0], payload[1], self.padding()].into_iter().fold(header_crc, crc32c::crc32c_append);
+        buffer.u32(crc);
+        buffer.extend_from_slice(payload[0]);
+        crc
+    }
+
+    pub(crate) fn padding(&self) -> &'static [u8] {
+        &[0; ALIGNMENT][..self.frame_bytes() - FRAME_HEADER_BYTES - self.length as usize]
+    }
+
+    /// Appends the header without the frame CRC. Returns the header CRC.
+    fn encode_fields(&self, buffer: &mut Vec<u8>, salt: Salt, offset: u32) -> u32 {
         let start = buffer.len();
         buffer.u32(self.length);
         buffer.u8(self.kind);
@@ -110,15 +144,7 @@ impl FrameHeader {
         buffer.u64(self.index);
         let header_crc = header_crc(&buffer[start..], salt, offset);
         buffer.u32(header_crc);
-        let crc_at = buffer.len();
-        buffer.u32(0);
-        let payload_at = buffer.len();
-        buffer.extend_from_slice(payload[0]);
-        buffer.extend_from_slice(payload[1]);
-        buffer.resize(start + self.frame_bytes(), 0);
-        let crc = crc32c::crc32c_append(header_crc, &buffer[payload_at..]);
-        buffer[crc_at..payload_at].copy_from_slice(&crc.to_le_bytes());
-        crc
+        header_crc
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hcube_core::codec::length_u32;
 use hcube_core::ids::{ReplicaId, ShardId};
 
 use super::{Log, ShardIndex};
@@ -16,6 +17,8 @@ use crate::segment;
 const HEADER: u32 = FRAME_HEADER_BYTES as u32;
 /// The encoding buffer keeps at most this much memory between batches.
 const BUFFER_BYTES_KEPT: usize = 8 << 20;
+/// A larger payload gets a write of its own, which costs less than its copy.
+const COPIED_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum payload of one frame in a segment of this size, after the segment header and a frontier frame.
 pub(super) fn payload_bytes_max(segment_bytes: u64) -> u64 {
@@ -282,25 +285,37 @@ impl<D: Disk> Log<D> {
         self.sizes.get(&number).copied().unwrap_or(self.config.segment_bytes)
     }
 
-    /// Writes the frames of a batch, with one write for each segment.
+    /// Writes the frames of a batch, with one write for all small ones in a segment.
     pub(super) fn write_frames(&mut self, batch: &WriteBatch<'_>) -> Result<(), WriteError> {
         let WriteBatch { frames, head, .. } = batch;
         self.create_segments_up_to(head.segment)?;
         let mut chain = self.chain;
         let mut buffer = std::mem::take(&mut self.buffer);
         for part in frames.chunk_by(|a, b| a.position.segment == b.position.segment) {
-            let SegmentPosition { segment, offset: start } = part[0].position;
-            let salt = Salt::new(self.salt, segment);
-            let bytes: usize = part.iter().map(|frame| frame.header.frame_bytes()).sum();
+            let mut at = part[0].position;
+            let salt = Salt::new(self.salt, at.segment);
             buffer.clear();
-            buffer.reserve(bytes);
             for frame in part {
+                debug_assert_eq!(
+                    at.offset + length_u32(buffer.len()),
+                    frame.position.offset,
+                    "a gap between frames"
+                );
                 let linked = FrameHeader { chain, ..frame.header };
-                chain =
-                    linked.encode(&mut buffer, salt, frame.position.offset, [&frame.prefix, frame.payload]);
+                let payload = [&frame.prefix[..], frame.payload];
+                if frame.payload.len() <= COPIED_BYTES_MAX {
+                    chain = linked.encode(&mut buffer, salt, frame.position.offset, payload);
+                    continue;
+                }
+                chain = linked.encode_start(&mut buffer, salt, frame.position.offset, payload);
+                for bytes in [&buffer[..], frame.payload] {
+                    self.write_bytes(bytes, at)?;
+                    at.offset += length_u32(bytes.len());
+                }
+                buffer.clear();
+                buffer.extend_from_slice(linked.padding());
             }
-            debug_assert_eq!(buffer.len(), bytes, "frames in one segment are contiguous");
-            self.write_bytes(&buffer, SegmentPosition { segment, offset: start })?;
+            self.write_bytes(&buffer, at)?;
         }
         for end in &batch.ends {
             // A recycled file may still hold old data here. Zeros mark the end of the frames.

@@ -6,7 +6,7 @@ use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::disk::{Disk as _, LockError, RealDisk};
 use hcube_log::{Config, Log, Op, OpenError, SyncError, WriteError};
 
-use crate::model::{SMALL, append, base, create, flush, open, vote};
+use crate::model::{Model, SMALL, State, append, base, create, flush, open, vote};
 
 #[test]
 fn invalid_batches_are_refused_and_change_nothing() {
@@ -190,4 +190,27 @@ fn nothing_is_acknowledged_after_a_segment_was_deleted() {
     disk.remove("log/00000000000000000001.wal").unwrap();
     assert!(matches!(log.check_files(), Err(SyncError::FileGone { .. })));
     assert!(matches!(log.sync(), Err(SyncError::Poisoned)));
+}
+
+#[test]
+fn large_and_small_frames_of_one_batch_are_recovered() {
+    let disk = FaultyDisk::new();
+    let config = Config { segment_bytes: 1 << 20, ..SMALL };
+    let (mut log, _) = Log::open(disk.clone(), config).unwrap();
+    let large_base =
+        Op::Base { shard: ShardId(2), replica: ReplicaId(12), base: base(0, &vec![7; 150_001], false) };
+    let ops = [
+        create(1, 11),
+        append(1, 1..=4, 300_003),
+        append(1, 5..=6, 9),
+        large_base,
+        append(1, 7..=7, 200_000),
+    ];
+    log.write(&ops).unwrap();
+    log.sync().unwrap();
+    let mut model = Model::default();
+    model.write(&ops);
+    model.sync();
+    let (log, recovery) = Log::open(disk.fork(), config).unwrap();
+    model.recover(State::of(&log, &recovery), "large frames");
 }

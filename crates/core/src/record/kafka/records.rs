@@ -304,12 +304,15 @@ fn read_length(from: &mut impl Buf, what: &'static str) -> Result<Option<usize>,
     }
 }
 
+/// Reads from a buffer that is one slice.
+#[inline]
 fn read_varint(from: &mut impl Buf) -> Result<i64, DecodeError> {
     let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = from.try_get_u8().map_err(|_| DecodeError::Truncated("number"))?;
-        value |= u64::from(byte & 0x7F) << shift;
+    for at in 0..10 {
+        let byte = *from.chunk().get(at).ok_or(DecodeError::Truncated("number"))?;
+        value |= u64::from(byte & 0x7F) << (7 * at);
         if byte & 0x80 == 0 {
+            from.advance(at + 1);
             return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
         }
     }

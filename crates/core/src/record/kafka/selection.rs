@@ -59,6 +59,10 @@ impl<'b> KafkaSelection<'b> {
     }
 
     /// Appends the batch. It covers `span` offsets, and begins `first` offsets after its source.
+    #[cfg_attr(
+        not(feature = "compression"),
+        expect(unused_mut, reason = "only compression changes the records")
+    )]
     pub fn finish(
         mut self,
         out: &mut Vec<u8>,
