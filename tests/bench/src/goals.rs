@@ -111,6 +111,8 @@ fn same_client(results: &Results) -> Vec<GoalResult> {
         ("w3-1k", 1.5),
         ("w3-16k", 1.5),
         ("w4", 1.5),
+        ("w5", 1.5),
+        ("w6", 2.0),
         ("w2-p99", 0.5),
         ("w13-3-cpu", 0.5),
     ];

@@ -49,6 +49,8 @@ impl KafkaClients {
             .set("enable.auto.commit", "false")
             .set("fetch.wait.max.ms", "500")
             .set("fetch.error.backoff.ms", "20")
+            // By default, the client waits a second once a fast server has filled its queue.
+            .set("fetch.queue.backoff.ms", "10")
             .set("queued.min.messages", "1000000")
             .set("fetch.message.max.bytes", "8388608")
             .create()?)

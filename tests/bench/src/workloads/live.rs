@@ -29,14 +29,15 @@ const WARM: u64 = 100;
 
 /// Returns deliveries per second at full speed, and delivery latencies at 200 messages per second.
 pub async fn run<S: System>(system: &S, scale: &WorkloadScale) -> Result<Vec<Figure>> {
-    let rate = full_speed(system, scale.live).await.context("at full speed")?;
+    let (rate, cpu_us) = full_speed(system, scale.live).await.context("at full speed")?;
     let messages = (scale.live_paced_s * PACE as f64) as u64;
     let latencies = paced(system, messages).await.context("at 200 messages per second")?;
     let ms = |share| latencies.value_at_quantile(share) as f64 / 1e6;
-    Ok(vec![("w6", rate), ("w6-p50", ms(0.5)), ("w6-p99", ms(0.99))])
+    Ok(vec![("w6", rate), ("w6-cpu", cpu_us), ("w6-p50", ms(0.5)), ("w6-p99", ms(0.99))])
 }
 
-async fn full_speed<S: System>(system: &S, messages: u64) -> Result<f64> {
+/// Deliveries per second, and the CPU time of the servers for each in microseconds.
+async fn full_speed<S: System>(system: &S, messages: u64) -> Result<(f64, f64)> {
     let publisher = topic_with_publisher(system, "w6-full", Mode::Batched).await?;
     let payloads = payloads();
     let expected = payloads.sum_of_heads(messages);
@@ -59,6 +60,7 @@ async fn full_speed<S: System>(system: &S, messages: u64) -> Result<f64> {
             Ok(Instant::now())
         });
     }
+    let before = system.servers().processor_seconds()?;
     let began = Instant::now();
     publish_all(&publisher, &payloads, messages).await?;
     let mut last = began;
@@ -68,7 +70,9 @@ async fn full_speed<S: System>(system: &S, messages: u64) -> Result<f64> {
     {
         last = last.max(ended??);
     }
-    Ok((messages * SUBSCRIBERS as u64) as f64 / (last - began).as_secs_f64())
+    let deliveries = (messages * SUBSCRIBERS as u64) as f64;
+    let spent = system.servers().processor_seconds()? - before;
+    Ok((deliveries / (last - began).as_secs_f64(), spent * 1e6 / deliveries))
 }
 
 /// Latencies from `enqueue` to delivery, in nanoseconds.

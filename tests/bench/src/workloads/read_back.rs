@@ -14,7 +14,7 @@ use crate::system::{Mode, ReadClient as _, StartAt, System};
 /// Time limit for the next message.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns messages per second.
+/// Returns messages per second, and the CPU time of the servers for each.
 pub async fn run<S: System>(system: &S, scale: &WorkloadScale) -> Result<Vec<Figure>> {
     let publisher = topic_with_publisher(system, "w5", Mode::Batched).await?;
     let payloads = payloads();
@@ -22,6 +22,7 @@ pub async fn run<S: System>(system: &S, scale: &WorkloadScale) -> Result<Vec<Fig
     drop(publisher);
     let mut reader = system.reader("w5", StartAt::Earliest).await?;
     let (mut count, mut sum) = (0_u64, 0_u64);
+    let before = system.servers().processor_seconds()?;
     let began = Instant::now();
     let mut progress = (0, began);
     while count < scale.read_back {
@@ -39,5 +40,6 @@ pub async fn run<S: System>(system: &S, scale: &WorkloadScale) -> Result<Vec<Fig
     let seconds = began.elapsed().as_secs_f64();
     ensure!(count == scale.read_back, "{count} messages were read, {} published", scale.read_back);
     ensure!(sum == payloads.sum_of_heads(count), "other messages were read than published");
-    Ok(vec![("w5", count as f64 / seconds)])
+    let spent = system.servers().processor_seconds()? - before;
+    Ok(vec![("w5", count as f64 / seconds), ("w5-cpu", spent * 1e6 / count as f64)])
 }
