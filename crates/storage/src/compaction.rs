@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use hcube_broker::compaction::{CompactionStep, StepResult};
 use hcube_broker::slot::{AbortedBatches, Chunk, ChunkLocation};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::key::KeyHasher;
+use hcube_core::key::{KeyDigest, KeyHasher};
 use hcube_core::record::kafka::NO_TIMESTAMP;
 use hcube_core::record::{Batch, greatest_timestamp_ms};
 use hcube_log::SortedFileMeta;
@@ -19,6 +19,8 @@ use crate::{Storage, cut_hole};
 
 /// The memory for the map of keys by default: 1.25 million of them.
 pub const KEY_MAP_BYTES: usize = 32 << 20;
+/// Keys are hashed before they are inserted, this many at a time, so that their cache misses in the map overlap.
+const HASHED_KEYS_MAX: usize = 256;
 
 /// What a pass knows about the records that are new since the last one.
 #[derive(Debug)]
@@ -102,13 +104,15 @@ impl<D: Disk> ChunkWriter<'_, D> {
         self.chunk.bytes += row.batch.len() as u64;
         self.chunk.holes += u64::from(row.records - batch.messages_count());
         self.next = row.end_offset();
-        self.file.append(&row)
+        self.file.append(&row)?;
+        (self.throttle)(0);
+        Ok(())
     }
 }
 
 impl<D: Disk> Storage<D> {
-    /// Executes a step. `throttle` is called with the number of bytes before each write, and with 0 before each batch is examined. It may
-    /// block, and ends the step by returning false.
+    /// Executes a step. `throttle` is called with the number of bytes before each write, and with 0 after it and before each batch is examined.
+    /// It may block, and ends the step by returning false.
     ///
     /// # Errors
     /// If a record is damaged or cannot be read, or the file cannot be written. Then the file does not exist, and the pass has ended.
@@ -139,6 +143,7 @@ impl<D: Disk> Storage<D> {
         throttle: &mut impl FnMut(u64) -> bool,
     ) -> io::Result<Mapped> {
         let mut keys = KeyMap::new(offsets.end - offsets.start, self.key_map_bytes);
+        let mut hashed = Vec::new();
         let dirty: Vec<_> = step
             .chunks
             .iter()
@@ -161,15 +166,14 @@ impl<D: Disk> Storage<D> {
                 let visited = batch.each_key(|delta, record| {
                     let offset = row.base_offset + u64::from(delta);
                     match record.key {
-                        Some(key)
-                            if offsets.contains(&offset) && !keys.insert(self.hasher.digest(key), offset) =>
-                        {
-                            offsets.end = offset
-                        }
-                        Some(_) => {}
+                        Some(key) => hashed.push((self.hasher.digest(key), offset)),
                         None => *stays = true,
                     }
+                    if hashed.len() == HASHED_KEYS_MAX {
+                        insert_all(&mut keys, &mut hashed, &mut offsets);
+                    }
                 });
+                insert_all(&mut keys, &mut hashed, &mut offsets);
                 visited.map_err(|error| damaged(&row, &error))?;
             }
         }
@@ -323,6 +327,16 @@ impl<D: Disk> Storage<D> {
                     .map(|batch| (row, batch)),
             )
         }))
+    }
+}
+
+/// Moves the keys with these offsets into the map. The offsets end at the first key that does not fit.
+fn insert_all(keys: &mut KeyMap, hashed: &mut Vec<(KeyDigest, u64)>, offsets: &mut Range<u64>) {
+    hashed.iter().for_each(|(key, _)| keys.prefetch(*key));
+    for (key, offset) in hashed.drain(..) {
+        if offsets.contains(&offset) && !keys.insert(key, offset) {
+            offsets.end = offset;
+        }
     }
 }
 

@@ -41,10 +41,18 @@ impl KeyMap {
         self.entries.iter().map(|(_, offset)| *offset).filter(|offset| *offset != EMPTY)
     }
 
+    /// Loads the place of a key into the cache of the processor.
+    pub fn prefetch(&self, key: KeyDigest) {
+        std::hint::black_box(self.entries[self.home(key)].1);
+    }
+
+    fn home(&self, key: KeyDigest) -> usize {
+        usize::try_from((u128::from(key[0]) * self.entries.len() as u128) >> 64).expect("below the length")
+    }
+
     /// The entry of the key, or the empty one where it belongs.
     fn find(&self, key: KeyDigest) -> usize {
-        let mut at = usize::try_from((u128::from(key[0]) * self.entries.len() as u128) >> 64)
-            .expect("below the length");
+        let mut at = self.home(key);
         while self.entries[at].1 != EMPTY && self.entries[at].0 != key {
             at = if at + 1 == self.entries.len() { 0 } else { at + 1 };
         }

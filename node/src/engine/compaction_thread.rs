@@ -1,6 +1,7 @@
 //! The thread that compacts by key. Nothing waits for it, so it yields the processor and the disk to all others.
 
 use std::sync::mpsc::Receiver;
+use std::time::Instant;
 
 use hcube_broker::Event;
 use hcube_broker::compaction::CompactionStep;
@@ -9,9 +10,6 @@ use hcube_storage::Storage;
 
 use super::io_throttle::IoThrottle;
 use crate::inbox::CoreSender;
-
-/// While the log is busy, a compaction may write this many times more than flushes.
-const WRITE_SHARE: u64 = 16;
 
 /// Executes steps until the core has ended.
 pub(super) fn run(
@@ -25,8 +23,12 @@ pub(super) fn run(
     let _optional = rustix::process::setpriority_process(None, 10);
     for step in steps {
         let mut budget = throttle.begin();
+        let mut write_began: Option<Instant> = None;
         let result = storage.compact(&step, |bytes| {
-            budget.acquire(bytes / WRITE_SHARE);
+            if let Some(began) = write_began {
+                budget.pause_after(began.elapsed());
+            }
+            write_began = (bytes > 0).then(Instant::now);
             !throttle.is_shut_down()
         });
         let (topic, partition) = step.partition;

@@ -13,22 +13,21 @@ use super::io_throttle::IoThrottle;
 pub(super) const QUEUE_FILES: usize = 256;
 /// So are all files while the disk has less free space than this many segments.
 pub(super) const FREE_SEGMENTS_MIN: u64 = 16;
-/// The pause after a step, as a multiple of its duration.
-const PAUSE_RATIO: u32 = 3;
-const PAUSE_MAX: Duration = Duration::from_millis(20);
+const READER_POLL: Duration = Duration::from_millis(20);
 /// A reader that keeps a file for longer frees it by closing it.
 const READER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Frees files until all users of the disk have ended.
 pub(super) fn run(files: &Receiver<DeletedFile>, throttle: &IoThrottle) {
+    let mut budget = throttle.begin();
     for file in files {
         let deadline = Instant::now() + READER_TIMEOUT;
         while !throttle.is_disabled() {
             let began = Instant::now();
             match file.shrink() {
-                Ok(1..) => sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_RATIO)),
+                Ok(1..) => budget.pause_after(began.elapsed()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock && began < deadline => {
-                    sleep(PAUSE_MAX)
+                    sleep(READER_POLL)
                 }
                 Ok(0) | Err(_) => break,
             }

@@ -19,6 +19,11 @@ const CHECK_EVERY: u64 = 64 << 10;
 const SLEEP: Duration = Duration::from_millis(4);
 /// The log is idle after this long without writes.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
+/// The pause after an operation on the disk, as a multiple of its duration.
+const PAUSE_RATIO: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// A shorter operation has not reached the disk.
+const BUFFERED_MAX: Duration = Duration::from_micros(100);
 
 /// I/O load, shared by the log and maintenance threads.
 #[derive(Debug, Default)]
@@ -104,13 +109,30 @@ impl WriteBudget<'_> {
         }
     }
 
-    fn may_write(&mut self, now: Instant) -> bool {
-        let log_bytes = self.throttle.log_bytes.load(Relaxed);
+    /// Leaves the disk to a busy log after an operation of this duration. For jobs whose size does not follow that of the log.
+    pub fn pause_after(&mut self, took: Duration) {
+        thread::sleep(self.pause(Instant::now(), took));
+    }
+
+    fn pause(&mut self, now: Instant, took: Duration) -> Duration {
+        let is_idle = self.is_log_idle(now, self.throttle.log_bytes.load(Relaxed));
+        if is_idle || took < BUFFERED_MAX || self.throttle.is_disabled() {
+            Duration::ZERO
+        } else {
+            PAUSE_MAX.min(took * PAUSE_RATIO)
+        }
+    }
+
+    fn is_log_idle(&mut self, now: Instant, log_bytes: u64) -> bool {
         if log_bytes > self.last_busy.1 || self.throttle.syncing.load(Relaxed) {
             self.last_busy = (now, log_bytes);
         }
-        let is_idle = now - self.last_busy.0 >= IDLE_AFTER;
-        if is_idle || self.is_unthrottled() {
+        now - self.last_busy.0 >= IDLE_AFTER
+    }
+
+    fn may_write(&mut self, now: Instant) -> bool {
+        let log_bytes = self.throttle.log_bytes.load(Relaxed);
+        if self.is_log_idle(now, log_bytes) || self.is_unthrottled() {
             // Unthrottled writes do not count against the budget.
             (self.start, self.written, self.checked) = ((now, log_bytes), 0, 0);
             return true;
@@ -135,6 +157,18 @@ mod tests {
     use super::*;
 
     const MUCH: u64 = 1 << 40;
+
+    #[test]
+    fn pauses_follow_the_speed_of_the_disk_while_the_log_is_busy() {
+        let throttle = IoThrottle::default();
+        let mut budget = throttle.begin();
+        let now = Instant::now() + IDLE_AFTER;
+        let micros = Duration::from_micros;
+        assert_eq!(budget.pause(now, micros(1_000)), Duration::ZERO);
+        throttle.set_syncing(true);
+        let pauses = [10, 1_000, 1_000_000].map(|took| budget.pause(now, micros(took)));
+        assert_eq!(pauses, [Duration::ZERO, micros(2_000), PAUSE_MAX]);
+    }
 
     #[test]
     fn maintenance_is_slightly_faster_than_a_busy_log() {
