@@ -196,7 +196,7 @@ fn nothing_is_acknowledged_after_a_segment_was_deleted() {
 fn large_and_small_frames_of_one_batch_are_recovered() {
     let disk = FaultyDisk::new();
     let config = Config { segment_bytes: 1 << 20, ..SMALL };
-    let (mut log, _) = Log::open(disk.clone(), config).unwrap();
+    let (mut log, _) = Log::open(disk.clone(), config.clone()).unwrap();
     let large_base =
         Op::Base { shard: ShardId(2), replica: ReplicaId(12), base: base(0, &vec![7; 150_001], false) };
     let ops = [
