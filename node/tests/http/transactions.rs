@@ -196,7 +196,10 @@ async fn a_read_by_key_sees_the_committed_messages_among_open_transactions() {
     assert_eq!(send(cube.request(0, Method::PATCH, "/v1/topics/t").body(settings)).await.status, 200);
     let mut producer = Transactor::start(connect(&cube, 0).await).await.unwrap();
     assert_eq!(producer.write("t", "open").await, ErrorCode::None);
-    assert_eq!(send(cube.post(1, "/v1/topics/t/messages?key=plain").body("stored")).await.status, 200);
+    assert_eq!(
+        send(cube.post(1, "/v1/topics/t/messages").header("hcube-key", "plain").body("stored")).await.status,
+        200
+    );
     let get = async |key: &str| send(cube.get(2, &format!("/v1/topics/t/keys/{key}"))).await;
     assert_eq!([get("open").await.status, get("other").await.status], [404; 2]);
     assert_eq!(get("plain").await.json()["value"], "stored");
