@@ -42,6 +42,8 @@ pub(super) struct GroupTask {
     requests: JoinSet<Result<Reply, Error>>,
     /// The pull that waits for messages.
     waiting: Option<AbortHandle>,
+    /// Whether an acknowledgement has overtaken that pull. It may have freed messages that the pull could not get.
+    is_overtaken: bool,
     is_acknowledging: bool,
     /// Whether the last pull without a wait returned nothing.
     is_at_end: bool,
@@ -81,6 +83,7 @@ impl GroupTask {
             leases: Vec::new(),
             requests: JoinSet::new(),
             waiting: None,
+            is_overtaken: false,
             is_acknowledging: false,
             is_at_end: false,
         }
@@ -168,6 +171,7 @@ impl GroupTask {
         }
         if let Some(permit) = self.permit() {
             let wait_ms = if self.follow { WAIT_MS } else { 0 };
+            self.is_overtaken = false;
             self.waiting = Some(self.pull(wait_ms, GroupAcks::default(), permit));
         }
     }
@@ -198,8 +202,9 @@ impl GroupTask {
         let LeasedBatch { messages, lease, attempt, lost } = batch;
         if acks.is_empty() {
             self.waiting = None;
-            self.is_at_end = !self.follow && lease.is_none();
+            self.is_at_end = !self.follow && lease.is_none() && !self.is_overtaken;
         } else {
+            self.is_overtaken = true;
             self.is_acknowledging = false;
             self.is_at_end = false;
         }

@@ -158,6 +158,29 @@ async fn large_batches_are_acknowledged_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_pull_that_acknowledgements_overtake_is_not_the_end() {
+    let cluster = ProxiedHypercube::start(1, 1).await;
+    publish(&cluster, 0, 0..3).await;
+    let client = cluster.client(&[0]);
+    let mut consumer = client.group_consumer(&topic(), &billing()).follow(false).build().await.unwrap();
+    let first = consumer.next().await.unwrap().unwrap();
+    // A caller that is this slow receives nothing ahead.
+    let work = Duration::from_millis(200);
+    sleep(work).await;
+    // The first message still blocks the partition, so this pull is empty.
+    cluster.inject_group_fault(InjectedFault::ExecuteThenDelay(5 * work));
+    assert!(timeout(work, consumer.next()).await.is_err());
+    first.done();
+    let mut offsets = Vec::new();
+    while let Some(job) = consumer.next().await.unwrap() {
+        offsets.push(job.message.offset);
+        job.done();
+        sleep(work).await;
+    }
+    assert_eq!(offsets, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leases_are_renewed_until_the_message_is_finished() {
     for order in ORDERS {
         let cluster = ProxiedHypercube::start(1, 1).await;

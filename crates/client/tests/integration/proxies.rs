@@ -37,6 +37,8 @@ pub enum InjectedFault {
     ExecuteThenRefuse(Problem),
     /// Executes the request, then closes the connection after this many bytes of the response.
     ExecuteThenDisconnect(usize),
+    /// Executes the request, then delays the response. Not for publish streams.
+    ExecuteThenDelay(Duration),
     /// Executes the request after a delay.
     Slow(Duration),
 }
@@ -332,6 +334,10 @@ async fn serve(
             problem_response(&problem)
         }
         Some(InjectedFault::ExecuteThenDisconnect(after)) => response.map(|body| cut(body, after)),
+        Some(InjectedFault::ExecuteThenDelay(delay)) => {
+            tokio::time::sleep(delay).await;
+            response
+        }
         _ => response,
     })
 }
