@@ -1,12 +1,12 @@
 # Sourced by tests/run: finds the packages and stages that changed files reach. Needs tests/install.sh.
 
 # changed_paths: the files that differ from the commit HCUBE_BASE, including new ones. The default is the commit at which this
-# branch left its upstream branch, or `main`.
+# branch left `main` of the remote repository, or else the local one.
 changed_paths() {
     local base
-    base=${HCUBE_BASE:-$(git merge-base HEAD '@{upstream}' 2>/dev/null || git merge-base HEAD main 2>/dev/null || echo HEAD)}
-    git diff --name-only --no-renames "$base" --
-    git ls-files --others --exclude-standard
+    base=${HCUBE_BASE:-$(git merge-base HEAD origin/main 2>/dev/null || git merge-base HEAD main 2>/dev/null || echo HEAD)}
+    git -c core.quotePath=false diff --name-only --no-renames "$base" -- &&
+        git -c core.quotePath=false ls-files --others --exclude-standard
 }
 
 # packages_reached_by PATH...: the packages that contain or read these files, and all that depend on them.
@@ -15,7 +15,9 @@ packages_reached_by() {
     for path in "$@"; do
         case $path in
             Cargo.* | rust-toolchain.toml | clippy.toml | .cargo/*) sources+=('*') ;;
-            README.md | docs/*) readers+=(hcube-{api,cli,compare,core,crd,node}) ;;
+            docs/runbooks.md) readers+=(hcube-node) ;;&
+            docs/*.json) readers+=(hcube-core) ;;&
+            README.md | docs/*) readers+=(hcube-{api,cli,compare,crd}) ;;
             charts/* | deploy/*) readers+=(hcube-{cli,crd,operator}) ;;
             demo/*) readers+=(hcube-cli hcube-verify) ;;
             *) sources+=("$path") ;;
@@ -57,8 +59,8 @@ stages_changed_by() {
 stages_reached_by() {
     case $1 in
         */tests/* | */benches/*) ;;
-        Cargo.* | rust-toolchain.toml | .cargo/* | crates/core/* | crates/log/* | crates/consensus/* | crates/broker/* \
-            | crates/coordinator/* | crates/storage/*)
+        Cargo.* | rust-toolchain.toml | .cargo/* | tests/build.sh | crates/core/* | crates/log/* | crates/consensus/* \
+            | crates/broker/* | crates/coordinator/* | crates/storage/*)
             echo simulation failpoints console processes verify packages kubernetes demo
             ;;
         crates/sim/* | node/console/*) ;;
