@@ -32,7 +32,7 @@ claim_target_dir() {
     printf '%s\n' "$PWD" >"$owner"
 }
 
-# How the programs are optimized: `release` is fast to build, `dist` is what packages and images contain. See Cargo.toml.
+# How the programs are optimized: `release` is fast to build, `dist` is what packages and pushed images contain. See Cargo.toml.
 readonly profile=${HCUBE_PROFILE:-release}
 # Cargo calls the directory of the profile `dev` otherwise.
 profile_dir=$profile

@@ -43,6 +43,7 @@ impl Machine {
             let copied = std::fs::copy("/bin/true", programs.join(name));
             let _ = copied.unwrap_or_else(|error| panic!("{name}: {error}"));
         }
+        std::os::unix::fs::symlink(&programs, programs.with_file_name("dist")).expect("it takes links");
         // Otherwise the scripts would take the sources for those of another clone, and touch them.
         let owner = format!("{}\n", Self::root().display());
         std::fs::write(machine.home.path().join("target/built-from"), owner).expect("it takes files");
@@ -119,5 +120,6 @@ fn pushed_images_come_with_values_for_the_chart() {
         assert!(machine.calls("docker").contains(&format!("push {image}:{tag}")), "{image}");
     }
     assert_eq!(values, wanted);
+    assert!(machine.calls("cargo")[0].contains("--profile dist"));
     let _ = machine.run("push", &[]).expect_code(2);
 }
