@@ -166,8 +166,13 @@ impl Subscription {
         let mut phases = self.service.phases.clone();
         let mut reads = std::pin::pin!(reads.fuse());
         loop {
+            // In this order, a chunk is sent in the poll that reads it. Otherwise it would wait for all other subscriptions.
+            let next_chunk = std::future::poll_fn(|context| {
+                let _ended = reads.as_mut().poll(context);
+                chunks.poll_recv(context)
+            });
             tokio::select! {
-                chunk = chunks.recv() => match chunk {
+                chunk = next_chunk => match chunk {
                     Some(Ok(chunk)) => {
                         if let Err(problem) = self.send(&chunk).await? {
                             return Ok(problem);
@@ -181,7 +186,6 @@ impl Subscription {
                     Some(Err(problem)) => return Ok(problem),
                     None => return Ok(shutting_down()),
                 },
-                _ended = &mut reads => {}
                 _tick = keep_alive.tick() => {
                     self.sender.send(self.keep_alive()).await.map_err(|_| Disconnected)?;
                 }

@@ -1,4 +1,4 @@
-//! Asks the members which slots they lead, before Kafka clients are told the leaders.
+//! Asks the members which slots they lead, before Kafka clients receive the leaders.
 //!
 //! A client may notice the end of a leader before this peer does, and librdkafka waits a second if it is sent there again. While
 //! the request to such a member fails, this peer notices the broken link too.
