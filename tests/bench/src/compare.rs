@@ -52,7 +52,7 @@ pub fn compare(
         return pages::update(repository, &results);
     }
     let (contenders, absent) = chosen(options, contenders, absent)?;
-    let mut results = Results::default();
+    let mut results = Results { in_memory: options.in_memory, ..Results::default() };
     for (name, reason) in &absent {
         print_progress(&format!("{name}: {reason:#}"));
         results.fail(name, "all", reason);

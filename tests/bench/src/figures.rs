@@ -139,6 +139,9 @@ pub struct Results {
     pub figures: BTreeMap<String, BTreeMap<String, Vec<f64>>>,
     /// Failed measurements: system, workload, reason.
     pub failures: Vec<(String, String, String)>,
+    /// Whether the servers had their data in memory instead of on a disk.
+    #[serde(default)]
+    pub in_memory: bool,
 }
 
 impl Results {

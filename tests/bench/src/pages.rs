@@ -26,7 +26,7 @@ struct FigureTable {
     figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 6] = [
+const TABLES: [FigureTable; 8] = [
     FigureTable {
         name: "comparison",
         columns: &[
@@ -49,10 +49,37 @@ const TABLES: [FigureTable; 6] = [
             ("batches of 16 KiB messages, MB/s", "w3-16k"),
             ("one consumer reads a stored topic, messages/s", "w5"),
             ("50 subscribers receive each message, deliveries/s", "w6"),
+            ("50 subscribers at 200 messages/s, p99 in ms", "w6-p99"),
             ("pause after `kill -9` of the leader, ms", "w7-gap"),
             ("start to the first acknowledgement, ms", "w8-start"),
             ("memory of an idle server, MiB", "w8-idle"),
             ("memory of all servers after the batches, MiB", "w8-loaded"),
+        ],
+        figure: median,
+    },
+    FigureTable {
+        name: "in memory",
+        columns: SAME_CLIENT,
+        rows: &[
+            ("batches of 256-byte messages, messages/s", "w3-256"),
+            ("CPU time of the servers for each, µs", "w3-256-cpu"),
+            ("batches of 1 KiB messages, MB/s", "w3-1k"),
+            ("batches of 16 KiB messages, MB/s", "w3-16k"),
+            ("one consumer reads a stored topic, messages/s", "w5"),
+            ("CPU time of the servers for each, µs", "w5-cpu"),
+            ("50 consumers receive each message, deliveries/s", "w6"),
+            ("CPU time of the servers for each, µs", "w6-cpu"),
+        ],
+        figure: median_in_memory,
+    },
+    FigureTable {
+        name: "busy topic",
+        columns: SAME_CLIENT,
+        rows: &[
+            ("busiest of three servers, % of a core", "w13-3-1"),
+            ("busiest of seven servers, % of a core", "w13-7-1"),
+            ("CPU time of all three for each byte, ns", "w13-3-cpu"),
+            ("CPU time of all seven for each byte, ns", "w13-7-cpu"),
         ],
         figure: median,
     },
@@ -90,7 +117,7 @@ const TABLES: [FigureTable; 6] = [
     },
     FigureTable {
         name: "Java",
-        columns: &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")],
+        columns: SAME_CLIENT,
         rows: &[("200 consumers commit after each message, commits/s", "w12")],
         figure: median,
     },
@@ -112,6 +139,7 @@ const TABLES: [FigureTable; 6] = [
     },
 ];
 
+const SAME_CLIENT: &[(&str, &str)] = &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")];
 const GROWTH_ROWS: &[(&str, &str)] =
     &[("64 messages in flight to one of the topics", "w2"), ("256 messages in flight to all topics", "w4")];
 
@@ -125,7 +153,11 @@ const HEADLINES: [&str; 4] = [
 const HEADLINE_COLUMNS: [&str; 3] = ["hcube", "NATS", "Kafka"];
 
 fn median(results: &Results, system: &str, metric: &str) -> Option<f64> {
-    results.spread(system, metric).map(|spread| spread.median)
+    results.spread(system, metric).filter(|_| !results.in_memory).map(|spread| spread.median)
+}
+
+fn median_in_memory(results: &Results, system: &str, metric: &str) -> Option<f64> {
+    results.spread(system, metric).filter(|_| results.in_memory).map(|spread| spread.median)
 }
 
 /// The rate at a step of a series, divided by that at its first step.
@@ -249,6 +281,21 @@ mod tests {
         assert!(benchmarks(&page, &Results::default()).unwrap() == page, "{BENCHMARKS} differs; {how}");
         let start = committed(README);
         assert!(readme(&start, &page).unwrap() == start, "{README} differs; {how}");
+    }
+
+    #[test]
+    fn figures_from_memory_and_from_disks_go_into_different_tables() {
+        let page = committed(BENCHMARKS);
+        for in_memory in [false, true] {
+            let mut results = Results { in_memory, ..Results::default() };
+            for (_, system) in SAME_CLIENT {
+                let rows = TABLES.iter().flat_map(|table| table.rows);
+                rows.for_each(|(_, metric)| results.add(system, metric, 1.0));
+            }
+            let updated = benchmarks(&page, &results).unwrap();
+            let has_changed = |name| between(&updated, name).unwrap().1 != between(&page, name).unwrap().1;
+            assert_eq!((has_changed("in memory"), has_changed("busy topic")), (in_memory, !in_memory));
+        }
     }
 
     #[test]
