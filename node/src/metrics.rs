@@ -215,7 +215,7 @@ impl Metrics {
         r.register("members_draining", "Members that are being drained", self.members_draining.clone());
         r.register("slots_moving", "Slots whose replicas are being moved", self.slots_moving.clone());
         r.register("slots_waiting", "Slots that wait to be moved", self.slots_waiting.clone());
-        r.register("slots_under_replicated", "Slots with fewer replicas than configured", self.slots_under_replicated.clone());
+        r.register("slots_under_replicated", "Slots with fewer replicas than configured; a replica on a peer that is down still counts", self.slots_under_replicated.clone());
         r.register("slots_without_majority", "Slots that accept no messages, because most of their voters have lost their disks or are down", self.slots_without_majority.clone());
         r.register("forced_recoveries", "Forced recoveries of slots and metadata without a majority, since the hypercube was created", self.forced_recoveries.clone());
         r.register("rebalancing_paused", "1 while rebalancing is paused", self.rebalancing_paused.clone());

@@ -34,9 +34,41 @@ fn blocks_of(page: &str, mark: &str) -> Vec<Vec<String>> {
     page.split(&format!("\n{mark}\n")).skip(1).map(block).collect()
 }
 
+/// A command of a block.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DocumentedCommand {
+    /// One line, or several with a here-document.
+    pub script: String,
+    /// The lines after it that begin with `#> `: what it prints.
+    pub output: Vec<String>,
+}
+
+/// Splits the lines of blocks into commands.
+#[must_use]
+pub fn commands(lines: &[String]) -> Vec<DocumentedCommand> {
+    let mut commands: Vec<DocumentedCommand> = Vec::new();
+    for line in lines {
+        match (commands.last_mut(), line.strip_prefix("#> ")) {
+            (Some(last), _) if last.script.contains("<<EOF") && !last.script.ends_with("\nEOF") => {
+                last.script.extend(["\n", line.as_str()]);
+            }
+            (Some(last), Some(printed)) => last.output.push(printed.to_owned()),
+            _ => commands.push(DocumentedCommand { script: line.clone(), output: Vec::new() }),
+        }
+    }
+    commands
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_includes_its_here_document_and_its_output() {
+        let found = commands(&["cat <<EOF", "  a", "EOF", "#> a", "true"].map(str::to_owned));
+        let cat = DocumentedCommand { script: "cat <<EOF\n  a\nEOF".into(), output: vec!["a".into()] };
+        assert_eq!(found, [cat, DocumentedCommand { script: "true".into(), output: Vec::new() }]);
+    }
 
     #[test]
     fn only_marked_blocks_are_returned() {

@@ -14,12 +14,15 @@ fn documented() -> Vec<(&'static str, u64)> {
         ("partitions of a namespace, by default", limits::NAMESPACE_PARTITIONS_DEFAULT.into()),
         ("partitions of a topic", limits::PARTITIONS_MAX.into()),
         ("consumer groups of a topic", limits::GROUPS_MAX as u64),
-        ("those of other namespaces", limits::FOREIGN_GROUPS_MAX as u64),
+        ("consumer groups that other namespaces have in a topic", limits::FOREIGN_GROUPS_MAX as u64),
         ("producers of a slot within an hour", limits::PRODUCERS_MAX as u64),
         ("characters of a name", limits::NAME_BYTES_MAX as u64),
         ("headers of a message", limits::HEADERS_MAX as u64),
         ("messages of a request", limits::BATCH_RECORDS_MAX.into()),
-        ("connections of a port, with [enough memory](#size-of-machines)", http.connections_max as u64),
+        (
+            "connections of a port, with [enough memory](sizing.md#size-of-machines)",
+            http.connections_max as u64,
+        ),
         ("requests in flight of a port", http.requests_max as u64),
         ("requests in flight of a connection", http.connection_requests_max as u64),
     ]

@@ -58,6 +58,77 @@ fn all_fields_have_a_description() {
     }
 }
 
+const RESOURCES: &str = "\
+# Kubernetes resources
+
+The fields of the resources that [the operator](../kubernetes.md) manages. `kubectl explain` prints the same, and also the
+fields within types of Kubernetes. This page is generated from `crates/crd`.
+";
+
+/// Fields with a type of Kubernetes. The reference leaves out their inner fields.
+const KUBERNETES_TYPES: [&str; 6] = ["affinity", "clients", "conditions", "env", "selector", "tolerations"];
+
+fn code(value: &Value) -> String {
+    value.as_str().map_or_else(|| format!("`{value}`"), |text| format!("`{text}`"))
+}
+
+fn type_text(schema: &Value) -> String {
+    if let Some(values) = schema["enum"].as_array() {
+        return values.iter().filter(|value| !value.is_null()).map(code).collect::<Vec<_>>().join(", ");
+    }
+    let name = schema["type"].as_str().unwrap_or("integer or string");
+    match (name, schema["minimum"].as_f64(), schema["maximum"].as_f64()) {
+        ("array", ..) => format!("list of {}", type_text(&schema["items"])),
+        ("object", ..) if schema["additionalProperties"].is_object() => "map".to_owned(),
+        (_, Some(min), Some(max)) => format!("{name}, {min} to {max}"),
+        _ => name.to_owned(),
+    }
+}
+
+/// Writes a row for each field below a schema.
+fn write_fields(page: &mut String, schema: &Value, prefix: &str) {
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let is_required = schema["required"].as_array().into_iter().flatten().any(|other| other == name);
+        let default = match &field["default"] {
+            Value::Null if is_required => "required".to_owned(),
+            Value::Null | Value::Object(_) => String::new(),
+            value => code(value),
+        };
+        let meaning =
+            field["description"].as_str().unwrap_or_default().replace('\n', " ").replace('|', "\\|");
+        *page += &format!("| `{prefix}{name}` | {} | {default} | {meaning} |\n", type_text(field));
+        if !KUBERNETES_TYPES.contains(&name.as_str()) {
+            write_fields(page, field, &format!("{prefix}{name}."));
+            write_fields(page, &field["items"], &format!("{prefix}{name}[]."));
+            write_fields(page, &field["additionalProperties"], &format!("{prefix}{name}.NAME."));
+        }
+    }
+}
+
+#[test]
+fn the_reference_of_resources_is_current() {
+    let mut page = RESOURCES.to_owned();
+    for crd in [Hypercube::crd(), HypercubeTopic::crd(), HypercubeGrant::crd()] {
+        let kind = &crd.spec.names.kind;
+        let version = &crd.spec.versions[0];
+        page += &format!("\n## {kind}\n`apiVersion: {}/{}`\n", crd.spec.group, version.name);
+        let schema = serde_json::to_value(&version.schema).unwrap();
+        for part in ["spec", "status"] {
+            page +=
+                &format!("\n### {kind} {part}\n| field | type | default | meaning |\n|---|---|---|---|\n");
+            write_fields(&mut page, &schema["openAPIV3Schema"]["properties"][part], "");
+        }
+    }
+    let path = "../../docs/reference/resources.md";
+    if std::env::var_os("HCUBE_BLESS").is_some() {
+        std::fs::write(path, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(path).is_ok_and(|committed| committed == page),
+        "docs/reference/resources.md differs; to update it: HCUBE_BLESS=1 tests/run --stage unit -- reference"
+    );
+}
+
 #[test]
 fn hypercube_has_a_scale_subresource() {
     let crd = serde_json::to_value(Hypercube::crd()).unwrap();

@@ -281,3 +281,57 @@ pub(super) fn unknown_versions(correlation: i32) -> kacrab_protocol::Result<Byte
     let body = versions().with_error_code(ErrorCode::UnsupportedVersion.into());
     response(correlation, 0, |out| body.write(out, 0))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTRODUCTION: &str = "\
+# Kafka requests
+
+The requests of [Kafka clients](../kafka.md) that every peer serves. This page is generated from `node/src/kafka/request.rs`.
+
+## Served
+| request | key | versions | note |
+|---|---|---|---|
+";
+
+    const NOT_SERVED: &str = "
+## Not served
+Peers do not announce the following requests, and close a connection that sends one. Many are only used between Kafka's own
+brokers and controllers.
+
+| request | key |
+|---|---|
+";
+
+    fn note(key: ApiKey) -> &'static str {
+        match key {
+            ApiKey::Produce => "versions 0 to 2 are only announced, so that old clients compress",
+            ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => "always `SECURITY_DISABLED`",
+            _ => "",
+        }
+    }
+
+    #[test]
+    fn the_reference_of_kafka_requests_is_current() {
+        let mut page = INTRODUCTION.to_owned();
+        for (key, min, max) in SERVED {
+            let versions = if min == max { min.to_string() } else { format!("{min} to {max}") };
+            page += &format!("| {key:?} | {} | {versions} | {} |\n", key as i16, note(key));
+        }
+        page += NOT_SERVED;
+        let known = (0..=i16::MAX).filter_map(ApiKey::from_i16);
+        for key in known.filter(|key| SERVED.iter().all(|(served, ..)| served != key)) {
+            page += &format!("| {key:?} | {} |\n", key as i16);
+        }
+        let path = "../docs/reference/kafka.md";
+        if std::env::var_os("HCUBE_BLESS").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).is_ok_and(|committed| committed == page),
+            "docs/reference/kafka.md differs; to update it: HCUBE_BLESS=1 cargo test -p hcube-node --lib reference"
+        );
+    }
+}

@@ -26,7 +26,7 @@ struct FigureTable {
     figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 8] = [
+const TABLES: [FigureTable; 7] = [
     FigureTable {
         name: "comparison",
         columns: &[
@@ -49,7 +49,6 @@ const TABLES: [FigureTable; 8] = [
             ("batches of 16 KiB messages, MB/s", "w3-16k"),
             ("one consumer reads a stored topic, messages/s", "w5"),
             ("50 subscribers receive each message, deliveries/s", "w6"),
-            ("50 subscribers at 200 messages/s, p99 in ms", "w6-p99"),
             ("pause after `kill -9` of the leader, ms", "w7-gap"),
             ("start to the first acknowledgement, ms", "w8-start"),
             ("memory of an idle server, MiB", "w8-idle"),
@@ -116,12 +115,6 @@ const TABLES: [FigureTable; 8] = [
         figure: median,
     },
     FigureTable {
-        name: "Java",
-        columns: SAME_CLIENT,
-        rows: &[("200 consumers commit after each message, commits/s", "w12")],
-        figure: median,
-    },
-    FigureTable {
         name: "TLS",
         columns: &[("rate with TLS / without", "hcube-tls")],
         rows: &[
@@ -144,13 +137,15 @@ const GROWTH_ROWS: &[(&str, &str)] =
     &[("64 messages in flight to one of the topics", "w2"), ("256 messages in flight to all topics", "w4")];
 
 /// Rows of the comparison in the README.
-const HEADLINES: [&str; 4] = [
+const HEADLINES: [&str; 5] = [
     "64 messages in flight, messages/s",
+    "batches of 256-byte messages, messages/s",
     "batches of 1 KiB messages, MB/s",
     "pause after `kill -9` of the leader, ms",
     "memory of an idle server, MiB",
 ];
-const HEADLINE_COLUMNS: [&str; 3] = ["hcube", "NATS", "Kafka"];
+/// The columns that were measured with the same client.
+const HEADLINE_COLUMNS: [&str; 2] = ["hcube by Kafka's client", "Kafka"];
 
 fn median(results: &Results, system: &str, metric: &str) -> Option<f64> {
     results.spread(system, metric).filter(|_| !results.in_memory).map(|spread| spread.median)
@@ -250,7 +245,7 @@ fn headlines(comparison: &str) -> Result<String> {
     let titles = lines.first().context("the comparison is empty")?;
     let rows: BTreeMap<&str, &Vec<String>> =
         lines.iter().filter_map(|cells| Some((cells.first()?.as_str(), cells))).collect();
-    let mut text = head(["", "hcube", "NATS JetStream", "Apache Kafka"].map(str::to_owned));
+    let mut text = head(["", "hcube", "Apache Kafka"].map(str::to_owned));
     for title in HEADLINES {
         let figures = rows.get(title).with_context(|| format!("the comparison has no row {title}"))?;
         ensure!(figures.len() == titles.len(), "{title}: a row has {} cells", figures.len());

@@ -62,7 +62,7 @@ fn documented_helm_lines_work_and_definitions_outlive_the_release() {
     let _ = kept.hcube_port_forwarded(&["k8s", "status"]).expect_code(3);
 
     let shell = ReadmeShell::new(&namespace);
-    for line in readme::block_with("helm install") {
+    for line in readme::block_with("helm test") {
         let printed = shell.run(&line).ok();
         assert!(!printed.is_empty(), "{line} printed nothing");
         if line.starts_with("helm test") {
@@ -92,6 +92,15 @@ fn documented_helm_lines_work_and_definitions_outlive_the_release() {
     let _ = kubectl(&[&["get"], &DEFINITIONS[..]].concat()).ok();
     let _ = kubectl(&["-n", RELEASE, "get", "hypercube", "demo"]).ok();
     let _ = kept.check("t", 1, &acked, &[0]);
+
+    // The README's command installs only the operator, which then serves other namespaces.
+    for line in readme::block_with("helm install") {
+        let _ = shell.run(&line).ok();
+    }
+    namespace.apply(&[resource("later", &json!({ "paused": true }))]);
+    let is_observed = |object: &Value| object["status"].is_object();
+    let _ = namespace.wait_until("hypercube", "later", "has a status", seconds(120), is_observed);
+    let _ = helm("helm", RELEASE, &["uninstall", RELEASE, "--wait", "--timeout=120s"]).ok();
 
     // Another release takes over its namespace and leaves the definitions unchanged.
     let values = file(&[]);

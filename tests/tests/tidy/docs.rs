@@ -49,14 +49,18 @@ fn anchors(page: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
+/// The table of contents, and pages that are no part of the manual.
+const OUTSIDE_THE_BOOK: [&str; 3] = ["docs/SUMMARY.md", "docs/dependencies.md", "docs/student-system.md"];
+
 #[test]
 fn the_book_contains_each_page_once() {
     let summary = text_of("docs/SUMMARY.md").expect("it is UTF-8");
     let links = summary.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let mut listed: Vec<String> = links.map(|link| format!("docs/{link}")).collect();
     listed.sort();
-    let is_page =
-        |path: &String| path.starts_with("docs/") && path.ends_with(".md") && path != "docs/SUMMARY.md";
+    let is_page = |path: &String| {
+        path.starts_with("docs/") && path.ends_with(".md") && !OUTSIDE_THE_BOOK.contains(&path.as_str())
+    };
     let pages: Vec<String> = files().into_iter().filter(is_page).collect();
     assert_eq!(listed, pages, "list each page once in docs/SUMMARY.md");
 }
