@@ -40,6 +40,9 @@ pub struct Config {
     pub peers: Vec<String>,
     /// Failure domain; empty if unknown.
     pub zone: String,
+    /// Whether the Kubernetes operator manages this peer. A pod has no shell, so its peer reports an unusable data directory
+    /// instead of exiting, and empties it on request.
+    pub is_pod: bool,
     /// The newest feature level that this node supports, see [`hcube_core::feature`]. An older level allows a
     /// downgrade.
     pub feature_level: u32,
@@ -104,6 +107,7 @@ impl Config {
             client_address: None,
             peers: Vec::new(),
             zone: String::new(),
+            is_pod: false,
             feature_level: feature::NEWEST,
             cluster_secret,
             admin_token,

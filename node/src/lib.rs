@@ -13,6 +13,8 @@ pub mod auth;
 mod bootstrap;
 pub mod config;
 mod core_runtime;
+mod discard;
+mod dns_check;
 mod engine;
 mod handle;
 mod http;

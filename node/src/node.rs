@@ -5,16 +5,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hcube_api::admin::{PodReport, UnusableDirectory};
+use hcube_broker::start::StartError;
 use hcube_core::ids::{ClusterId, Incarnation};
 use hcube_core::meta::{self, Founder, GenesisError, Meta};
+use hcube_log::OpenError;
 use hcube_log::disk::{LockError, RealDisk};
-use hcube_log::identity::MemberIdentity;
+use hcube_log::identity::{DiskIdentity, IdentityError, MemberIdentity};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::bootstrap;
 use crate::config::{self, Config};
+use crate::discard;
+use crate::dns_check::{self, DnsCheck};
 use crate::engine::{self, Engine};
 use crate::handle::Handle;
 use crate::links::{Introduction, Links, LinksConfig, LocalMember};
@@ -56,6 +61,32 @@ pub enum NodeStartError {
     Ended,
 }
 
+impl NodeStartError {
+    /// Describes the data directory if only emptying it helps. Returns the error if another version or attempt may succeed.
+    fn into_unusable(self, identity: DiskIdentity) -> Result<UnusableDirectory, Self> {
+        let damage = match &self {
+            Self::Engine(engine::Error::Start(StartError::NotMember)) => None,
+            Self::Engine(
+                engine::Error::OtherCluster
+                | engine::Error::Open(OpenError::Foreign { .. } | OpenError::Unreadable { .. })
+                | engine::Error::Start(
+                    StartError::Damaged { .. } | StartError::NoMetadata | StartError::ReplicaLost { .. },
+                ),
+            )
+            | Self::Membership(
+                bootstrap::Error::LogWithoutIdentity | bootstrap::Error::DiskIdentity(IdentityError::Damaged),
+            ) => {
+                // The advice after the cause needs a shell.
+                self.to_string().split(';').next().map(str::to_owned)
+            }
+            _ => return Err(self),
+        };
+        tracing::error!(error = %self, "cannot start from this volume; see the conditions of the Hypercube");
+        let owner = identity.member.map(|member| (member.cluster, member.node));
+        Ok(UnusableDirectory::new(identity.incarnation, owner, damage))
+    }
+}
+
 /// Errors of [`Node::bootstrap`].
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -89,6 +120,8 @@ pub struct Node {
     shared: Arc<Shared>,
     peer_address: SocketAddr,
     tasks: Vec<JoinHandle<()>>,
+    /// Only in a pod. The node then has no links, and never becomes a member.
+    unusable: Option<UnusableDirectory>,
 }
 
 #[derive(Debug)]
@@ -102,6 +135,9 @@ struct Shared {
     handle: watch::Sender<Option<Handle>>,
     /// The leadership transfer has started. It happens only once.
     handed_off: watch::Sender<bool>,
+    /// The next start empties the data directory.
+    discarded: watch::Sender<bool>,
+    dns: DnsCheck,
 }
 
 #[derive(Debug)]
@@ -119,13 +155,8 @@ impl Node {
     /// See [`NodeStartError`]. Nothing is left running then.
     pub async fn start(config: Config) -> Result<Self, NodeStartError> {
         config.check()?;
-        let data_dir = config.data_dir.clone();
-        let (disk, identity) = blocking(move || {
-            let disk = RealDisk::open(data_dir)?;
-            let identity = bootstrap::identity(&disk, Incarnation(rand::random()))?;
-            Ok::<_, NodeStartError>((disk, identity))
-        })
-        .await?;
+        let settings = config.clone();
+        let (disk, identity, mut unusable) = blocking(move || open_directory(&settings)).await?;
         let address = config.peer_listen;
         let failure = |source| NodeStartError::Listen { address, source };
         let listener = hcube_process::listen(address).map_err(failure)?;
@@ -153,23 +184,67 @@ impl Node {
             state: Mutex::new(State::Unbound(disk.clone())),
             handle: watch::Sender::new(None),
             handed_off: watch::Sender::new(false),
+            discarded: watch::Sender::new(false),
+            dns: DnsCheck::default(),
         });
         match identity.member {
             Some(member) => {
                 let mut state = shared.state.lock().await;
-                shared.run(&mut state, disk, member).await?;
+                match shared.run(&mut state, disk, member).await {
+                    Err(error) if shared.config.is_pod => unusable = Some(error.into_unusable(identity)?),
+                    started => drop(started?),
+                }
             }
+            None if unusable.is_some() => {}
             None => {
                 let config = shared.config.clone();
                 blocking(move || own_addresses::note_first_run(&disk, &config)).await;
             }
         }
+        if unusable.is_some() {
+            return Ok(Self { shared, peer_address, tasks: Vec::new(), unusable });
+        }
         let tasks = vec![
+            tokio::spawn(check_dns(Arc::clone(&shared))),
             tokio::spawn(links.clone().run(listener)),
             tokio::spawn(accept_introductions(Arc::clone(&shared), introductions)),
             tokio::spawn(waiting::log(links, shared.handle.subscribe())),
         ];
-        Ok(Self { shared, peer_address, tasks })
+        Ok(Self { shared, peer_address, tasks, unusable })
+    }
+
+    /// The data directory of a pod, if the peer could not start from it.
+    pub(crate) fn unusable(&self) -> Option<&UnusableDirectory> {
+        self.unusable.as_ref()
+    }
+
+    pub(crate) fn pod_report(&self) -> PodReport {
+        let mut report = PodReport::default();
+        report.unusable.clone_from(&self.unusable);
+        report.failed_lookup = self.shared.dns.failure();
+        if let Some(handle) = self.handle() {
+            report.retired.extend(handle.meta().retired.keys());
+        }
+        report
+    }
+
+    /// Makes the next start empty the data directory. Dropping the future does not cancel it.
+    pub(crate) async fn discard(&self) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        blocking(move || {
+            discard::begin(&shared.config.data_dir)?;
+            tracing::warn!(incarnation = %shared.incarnation, "discarding the data directory on request; restarting");
+            shared.discarded.send_replace(true);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the operator has discarded the data directory. The process has to end then.
+    pub async fn discarded(&self) {
+        let mut discarded = self.shared.discarded.subscribe();
+        // The sender exists as long as this node.
+        let _ended = discarded.wait_for(|discarded| *discarded).await;
     }
 
     /// The permanent id of this disk.
@@ -373,6 +448,29 @@ impl Shared {
         self.handle.send_replace(Some(handle.clone()));
         Ok(handle)
     }
+}
+
+/// Locks the data directory and reads its identity. A pod whose identity is lost gets one that is not stored.
+fn open_directory(
+    config: &Config,
+) -> Result<(RealDisk, DiskIdentity, Option<UnusableDirectory>), NodeStartError> {
+    let disk = RealDisk::open(&config.data_dir)?;
+    if config.is_pod {
+        discard::finish(disk.root()).map_err(bootstrap::Error::from)?;
+    }
+    let new = DiskIdentity { incarnation: Incarnation(rand::random()), member: None };
+    match bootstrap::identity(&disk, new.incarnation).map_err(NodeStartError::from) {
+        Err(error) if config.is_pod => Ok((disk, new, Some(error.into_unusable(new)?))),
+        identity => Ok((disk, identity?, None)),
+    }
+}
+
+/// Checks the name resolution of a pod while its peer lacks the membership or a link.
+async fn check_dns(shared: Arc<Shared>) {
+    let address = shared.config.peer_address.as_deref().filter(|_| shared.config.is_pod);
+    let Some(service) = address.and_then(dns_check::service_of) else { return };
+    let is_waiting = || shared.handle.borrow().is_none() || !shared.links.missing_peers().is_empty();
+    shared.dns.clone().run(service.to_owned(), is_waiting, dns_check::resolve).await;
 }
 
 /// The address that this node advertises to other peers. Empty if it listens on all addresses, since `0.0.0.0` is

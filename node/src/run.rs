@@ -139,6 +139,7 @@ impl Args {
             peers: self.peers.iter().filter(|address| !address.is_empty()).cloned().collect(),
             tls_dir: self.tls_dir.clone(),
             zone: self.zone.clone(),
+            is_pod: self.is_pod(),
             feature_level: self.feature_level,
             segment_bytes: self.segment_bytes,
             ..Config::new(&self.data_dir, cluster_secret, admin_token)
@@ -166,6 +167,12 @@ impl Args {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
             None => (config, http),
         })
+    }
+
+    /// Recognizes the pods of all operator versions. A setting for that would restart them when the operator is upgraded.
+    fn is_pod(&self) -> bool {
+        let is_set = |variable| std::env::var_os(variable).is_some();
+        !self.home_namespace.is_empty() && is_set("POD_NAME") && is_set("KUBERNETES_SERVICE_HOST")
     }
 
     /// The values by their environment variables. No setting contains a secret: secrets are in files.
@@ -264,6 +271,8 @@ pub async fn run(
             ShutdownSignal::Terminate => Some(shutdown_delay),
             ShutdownSignal::Interrupt => None,
         },
+        // The kubelet starts the container again.
+        () = node.discarded() => None,
         () = end => {
             tracing::info!("shutting down");
             None

@@ -14,6 +14,7 @@ use crate::events::EventPublisher;
 use crate::execute::backoff::ActionBackoff;
 use crate::metrics::OperatorMetrics;
 use crate::names::ObjectNames;
+use crate::observe::deleted_claims::DeletedClaims;
 use crate::observe::pod_creation::MissingPods;
 use crate::ownership::tracker::OwnershipTracker;
 use crate::peers::PeerClient;
@@ -38,6 +39,7 @@ pub struct Context {
     pub retained_topics: RetainedTopics,
     pub backoff: ActionBackoff,
     pub missing_pods: MissingPods,
+    pub deleted_claims: DeletedClaims,
     zones: Mutex<HashMap<String, String>>,
 }
 
@@ -76,6 +78,7 @@ impl Context {
             retained_topics: RetainedTopics::default(),
             backoff: ActionBackoff::default(),
             missing_pods: MissingPods::default(),
+            deleted_claims: DeletedClaims::default(),
             zones: Mutex::default(),
         }
     }

@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::events::decisions::Decisions;
 use crate::peers::PeerEndpoint;
 use crate::plan::{Notice, PlanAction, PlanInput, ReconcilePlan, Severity, rollout_progress, volumes};
+use crate::secrets::HypercubeSecrets;
 use crate::status::BootstrapRecord;
 use apply::ObjectApplier;
 pub(crate) use apply::{ignore_gone, with_uid};
@@ -101,6 +102,7 @@ pub(crate) async fn run_actions(
     context: &Context,
     input: PlanInput<'_>,
     mut peers: &[PeerEndpoint],
+    secrets: &HypercubeSecrets,
     record: &mut BootstrapRecord,
     plan: &ReconcilePlan,
     decisions: &mut Decisions<'_>,
@@ -115,7 +117,7 @@ pub(crate) async fn run_actions(
             rejected.push(previous.clone());
             continue;
         }
-        let Err(error) = action::run(context, input, peers, record, action).await else {
+        let Err(error) = action::run(context, input, peers, secrets, record, action).await else {
             decisions.action(action).await;
             continue;
         };

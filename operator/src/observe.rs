@@ -1,5 +1,6 @@
 //! Collects the state of a Hypercube from the watches, its peers and, if needed, the Kubernetes API.
 
+pub(crate) mod deleted_claims;
 mod objects;
 pub(crate) mod pod_creation;
 mod ready;
@@ -15,7 +16,7 @@ use hcube_core::ids::ClusterId;
 use hcube_crd::Hypercube;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kube::Api;
+use kube::{Api, ResourceExt};
 
 use objects::observed_pod;
 pub(crate) use ready::ready_peers;
@@ -25,7 +26,7 @@ pub use state::{
 };
 
 use crate::context::Context;
-use crate::names::ObjectNames;
+use crate::names::{ADOPT_DATA_ANNOTATION, DISCARD_DATA_ANNOTATION, ObjectNames};
 use crate::peers::PeerEndpoint;
 use crate::secrets::HypercubeSecrets;
 
@@ -36,7 +37,11 @@ pub(crate) async fn observe(
     names: &ObjectNames,
     secrets: &HypercubeSecrets,
 ) -> (ObservedState, Vec<PeerEndpoint>) {
+    let annotation = |name: &str| hypercube.annotations().get(name).map_or("", |value| value.trim());
+    let discard_requests = annotation(DISCARD_DATA_ANNOTATION).split(',').map(str::trim);
     let mut observed = ObservedState {
+        discard_requests: discard_requests.filter(|entry| !entry.is_empty()).map(str::to_owned).collect(),
+        adopt_request: annotation(ADOPT_DATA_ANNOTATION).parse().ok(),
         stateful_set: context
             .stores
             .stateful_set_of(names)
@@ -56,12 +61,14 @@ pub(crate) async fn observe(
         observed.pods.insert(ordinal, observed_pod(&pod, zone, now));
     }
     let claims = context.stores.claims_of(names);
+    let created = hypercube.metadata.creation_timestamp.as_ref();
     for claim in &claims {
         let ordinal = claim.metadata.name.as_deref().and_then(|name| names.ordinal(name));
-        if let Some((ordinal, claim)) = ordinal.zip(objects::observed_claim(claim)) {
+        if let Some((ordinal, claim)) = ordinal.zip(objects::observed_claim(claim, created)) {
             observed.claims.insert(ordinal, claim);
         }
     }
+    context.deleted_claims.complete(&hypercube.uid().unwrap_or_default(), &mut observed.claims, now);
     let (peers, members) = request_identities(context, names, &mut observed, secrets).await;
     let cluster = hypercube.status.as_ref().and_then(|status| status.cluster_id.as_deref());
     let cluster: Option<ClusterId> = cluster.and_then(|id| id.parse().ok());
@@ -72,6 +79,9 @@ pub(crate) async fn observe(
         }
         None => None,
     };
+    if needs_reports(&observed) {
+        request_reports(context, names, &mut observed, secrets).await;
+    }
     observed.storage_class = storage_class(context, hypercube, names, &observed, &claims).await;
     observed.pod_creation_error =
         pod_creation::error(&context.client, &context.missing_pods, hypercube, &observed, now).await;
@@ -108,6 +118,9 @@ async fn request_identities(
                 {
                     observed.unauthorized.insert(ordinal);
                 }
+                if error.code() == Some(Code::IncarnationUsed) {
+                    observed.unusable.insert(ordinal);
+                }
                 IdentityReply::Failed(error.to_string())
             }
         };
@@ -116,6 +129,35 @@ async fn request_identities(
     peers.sort_by_key(|(rank, _)| *rank);
     let members = peers.partition_point(|((has_no_cluster, ..), _)| !has_no_cluster);
     (peers.into_iter().map(|(_, peer)| peer).collect(), members)
+}
+
+/// Reports are not needed while each pod is a ready member with its own volume, and each slot has a majority.
+fn needs_reports(observed: &ObservedState) -> bool {
+    let Some(view) = &observed.view else { return true };
+    let is_well = |ordinal: &u16| observed.is_ready(*ordinal) && observed.runs_member(view, *ordinal);
+    !observed.pods.keys().all(is_well)
+        || !observed.discard_requests.is_empty()
+        || view.cluster.slots.iter().any(|slot| slot.majority_down)
+}
+
+/// Requests the reports of all pods that have responded, in parallel.
+async fn request_reports(
+    context: &Context,
+    names: &ObjectNames,
+    observed: &mut ObservedState,
+    secrets: &HypercubeSecrets,
+) {
+    let has_responded =
+        |ordinal: u16| observed.identity(ordinal).is_some() || observed.unusable.contains(&ordinal);
+    let pods = observed.pods.iter().filter(|(ordinal, _)| has_responded(**ordinal));
+    let endpoints: Vec<(u16, PeerEndpoint)> = pods
+        .filter_map(|(&ordinal, pod)| {
+            Some((ordinal, PeerEndpoint::new(names, ordinal, pod.ip.clone()?, secrets)))
+        })
+        .collect();
+    let replies = join_all(endpoints.iter().map(|(_, peer)| context.peers.report(peer))).await;
+    let replies = endpoints.iter().zip(replies);
+    observed.reports = replies.filter_map(|((ordinal, _), reply)| Some((*ordinal, reply.ok()?))).collect();
 }
 
 /// Returns the view of the first peer that responds and belongs to `cluster`.

@@ -5,14 +5,14 @@ mod http;
 
 use futures_util::future::BoxFuture;
 use hcube_api::access::AccessPolicy;
-use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity};
+use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodReport};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{CreateTopic, MessageBytes, PatchTopic, TopicDetails, TopicSummary};
 use hcube_client::{Error, Name};
-use hcube_core::ids::{ClusterId, NodeId};
+use hcube_core::ids::{ClusterId, Incarnation, NodeId};
 
 pub use http::HttpPeerClient;
 
@@ -74,6 +74,13 @@ pub enum TopicChange {
 /// Sends requests to peers. Each request completes or fails within seconds.
 pub trait PeerClient: Send + Sync {
     fn identity<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PeerIdentity, Error>>;
+    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodReport, Error>>;
+    /// Deletes the data of a peer, if its directory has this ID.
+    fn discard<'a>(
+        &'a self,
+        peer: &'a PeerEndpoint,
+        incarnation: Incarnation,
+    ) -> BoxFuture<'a, Result<(), Error>>;
     fn members<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Members, Error>>;
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>>;
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>>;

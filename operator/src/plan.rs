@@ -6,7 +6,10 @@
 mod action;
 mod bootstrap;
 mod data_loss;
+mod directories;
 pub(crate) mod feature_level;
+mod name_resolution;
+mod old_data;
 mod pod_count;
 mod pod_failures;
 mod replacement;
@@ -24,6 +27,7 @@ use hcube_core::ids::ClusterId;
 use hcube_crd::{Amount, HypercubeSpec, HypercubeStatus};
 
 pub use action::{Notice, PlanAction, Severity};
+pub(crate) use name_resolution::NAME_RESOLUTION_FAILED;
 pub(crate) use pod_failures::POD_CREATION_FAILED;
 
 use crate::names::ObjectNames;
@@ -76,13 +80,17 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
         notices: Vec::new(),
         failing: BTreeSet::new(),
     };
+    if let BootstrapPhase::InProgress(cluster) | BootstrapPhase::Done(cluster) = input.phase() {
+        old_data::plan(input, cluster, &mut plan);
+    }
     match input.phase() {
         BootstrapPhase::New if volumes::change_class(input, &mut plan) => {}
+        BootstrapPhase::New if old_data::blocks_start(input, &mut plan) => {}
         BootstrapPhase::New => bootstrap::assign_cluster_id(input, &mut plan),
         BootstrapPhase::InProgress(cluster) => bootstrap::bootstrap(input, cluster, &mut plan),
         BootstrapPhase::Done(cluster) => match input.view(cluster) {
             Some(view) => {
-                replacement::plan(input, cluster, view, &mut plan);
+                replacement::plan(input, view, &mut plan);
                 data_loss::plan(input, view, &mut plan);
                 scale_down::plan(input, cluster, view, &mut plan);
                 scale_up::plan(input, view, &mut plan);
@@ -94,6 +102,7 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
     feature_level::plan(input, &mut plan);
     rolling_update::plan(input, &mut plan);
     pod_failures::plan(input, &mut plan);
+    name_resolution::plan(input, &mut plan);
     rollout_progress::plan(input, &mut plan);
     plan
 }

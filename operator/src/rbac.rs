@@ -133,7 +133,7 @@ pub fn rules() -> BTreeMap<&'static str, Vec<PolicyRule>> {
 /// Returns the content of `operator/rbac.yaml`.
 #[must_use]
 pub fn yaml() -> String {
-    let header = "# Generated from operator/src/rbac.rs by `UPDATE_GOLDEN=1 cargo test -p hcube-operator`.\n";
+    let header = "# Generated from operator/src/rbac.rs by `HCUBE_BLESS=1 tests/run --stage unit -- rbac`.\n";
     format!("{header}{}", hcube_crd::manifest::to_yaml(&rules()))
 }
 
@@ -146,11 +146,11 @@ mod tests {
     #[test]
     fn committed_rules_are_up_to_date() {
         let path = Path::new("rbac.yaml");
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        if std::env::var_os("HCUBE_BLESS").is_some() {
             std::fs::write(path, yaml()).unwrap();
         }
         let committed = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(committed == yaml(), "operator/rbac.yaml is stale: run this test with UPDATE_GOLDEN=1");
+        assert!(committed == yaml(), "operator/rbac.yaml is stale: run this test with HCUBE_BLESS=1");
     }
 
     #[test]

@@ -109,8 +109,9 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
             plan.forget_pod_failures();
         }
         let mut notices = execute::apply_objects(context, input, &plan, &objects, &mut decisions).await;
-        notices
-            .extend(execute::run_actions(context, input, &peers, &mut record, &plan, &mut decisions).await);
+        notices.extend(
+            execute::run_actions(context, input, &peers, &secrets, &mut record, &plan, &mut decisions).await,
+        );
         let certificates = secrets.ca_certificates();
         notices.extend(access::apply(context, hypercube, input, &peers, &certificates, &mut decisions).await);
         decisions.finish();

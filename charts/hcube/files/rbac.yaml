@@ -1,4 +1,4 @@
-# Generated from operator/src/rbac.rs by `UPDATE_GOLDEN=1 cargo test -p hcube-operator`.
+# Generated from operator/src/rbac.rs by `HCUBE_BLESS=1 tests/run --stage unit -- rbac`.
 cluster:
   - apiGroups:
       - ""

@@ -2,6 +2,7 @@
 
 mod join;
 mod members;
+mod pod;
 mod recovery;
 
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Vertex};
@@ -15,6 +16,7 @@ use crate::error::Problem;
 use crate::json::UuidSchema;
 
 pub use join::{INVITATION_PREFIX, JoinServer, ServerSecrets, is_invitation};
+pub use pod::{DiscardDirectory, FailedLookup, PodReport, UnusableDirectory};
 pub use recovery::{Recovered, UnsafeRecover};
 
 pub use members::{

@@ -79,6 +79,10 @@ pub const OPENAPI: &str = "/openapi.json";
 pub const BOOTSTRAP: &str = "/v1/bootstrap";
 /// Administration port: incarnation, cluster and node ID of this peer.
 pub const IDENTITY: &str = "/v1/identity";
+/// Administration port of a pod: what keeps its peer from working.
+pub const POD: &str = "/v1/pod";
+/// Administration port of a pod: deletes its data.
+pub const POD_DISCARD: &str = "/v1/pod/discard";
 /// Administration port: sends the secrets of the hypercube to a server with an invitation.
 pub const JOIN: &str = "/v1/join";
 /// Administration port: all members.

@@ -2,13 +2,13 @@
 
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::admin::{
-    AddMember, Bootstrap, Bootstrapped, ClusterRef, MemberStatus, Members, PatchCluster, PeerIdentity,
-    ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
+    AddMember, Bootstrap, Bootstrapped, ClusterRef, DiscardDirectory, MemberStatus, Members, PatchCluster,
+    PeerIdentity, PodReport, ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
 };
 use hcube_api::cluster::Rebalance;
 use hcube_api::load::{Balancing, SetBalancing};
 use hcube_api::paths;
-use hcube_core::ids::{ClusterId, NodeId};
+use hcube_core::ids::{ClusterId, Incarnation, NodeId};
 use hcube_core::topic::Name;
 use reqwest::{Method, StatusCode, Url};
 
@@ -70,6 +70,24 @@ impl Admin {
     /// `unauthorized`; see [`Error`].
     pub async fn identity(&self) -> Result<PeerIdentity, Error> {
         self.client.execute(&ApiRequest::get(paths::IDENTITY)).await?.json()
+    }
+
+    /// Returns what keeps the peer in a Kubernetes pod from working.
+    ///
+    /// # Errors
+    /// `not-found` from other peers and from older versions; see [`Error`].
+    pub async fn pod_report(&self) -> Result<PodReport, Error> {
+        self.client.execute(&ApiRequest::get(paths::POD)).await?.json()
+    }
+
+    /// Deletes the data of the peer in a Kubernetes pod. The peer does not check whether other peers have that data.
+    ///
+    /// # Errors
+    /// `invalid-argument` if its data directory has another ID or is empty; see [`Admin::pod_report`].
+    pub async fn discard_pod_data(&self, incarnation: Incarnation) -> Result<(), Error> {
+        let request =
+            ApiRequest::new(Method::POST, paths::POD_DISCARD).json(&DiscardDirectory { incarnation });
+        self.client.execute(&request).await.map(drop)
     }
 
     /// Returns the members from the view of the peer.

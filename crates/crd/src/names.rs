@@ -30,8 +30,8 @@ pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub const HYPERCUBE_NAMESPACE_LABEL: &str = "hcube.dev/hypercube-namespace";
 /// Annotation of a volume claim: the ID of the removed node that used it.
 pub const RETIRED_ANNOTATION: &str = "hcube.dev/retired-node";
-/// Annotation of a volume claim whose peer joined after the bootstrap. The claim is only deleted after the peer was
-/// removed.
+/// Annotation of a volume claim whose peer joined after the bootstrap, or whose volume came with data. The claim is only deleted
+/// after the peer was removed.
 pub const JOINED_ANNOTATION: &str = "hcube.dev/joined";
 /// Annotation of each applied object: a digest of the object.
 pub const DIGEST_ANNOTATION: &str = "hcube.dev/digest";
@@ -42,6 +42,11 @@ pub const FEATURE_LEVEL_ENV: &str = "HCUBE_FEATURE_LEVEL";
 /// Annotation of a Hypercube: comma-separated IDs of orphaned topics to delete. A later topic of the same name has
 /// another ID.
 pub const DROP_ORPHANS_ANNOTATION: &str = "hcube.dev/drop-orphans";
+/// Annotation of a Hypercube: comma-separated data to delete from its volumes. `POD/CLUSTER_ID/NODE_ID` is that of one node in one
+/// pod. `CLUSTER_ID` is all data of another hypercube. An empty peer gets a new node ID, so each entry acts once.
+pub const DISCARD_DATA_ANNOTATION: &str = "hcube.dev/discard-data";
+/// Annotation of a new Hypercube: the cluster ID of a hypercube to resume, although its data is on newly provisioned volumes.
+pub const ADOPT_DATA_ANNOTATION: &str = "hcube.dev/adopt-data";
 
 /// The names of a Hypercube's objects.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,15 +4,16 @@ mod access;
 mod bootstrap;
 mod join;
 mod members;
+mod pod;
 mod recovery;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use hcube_api::openapi::Operation;
-use hcube_api::{Code, Problem, media};
+use hcube_api::{Code, Problem, media, paths};
 use http::header::CONTENT_TYPE;
-use http::{Request, StatusCode};
+use http::{Method, Request, StatusCode};
 
 use super::AppState;
 use super::body::{self, ReceivedBody, RequestBody, Response, with_resources};
@@ -69,13 +70,24 @@ async fn respond(
         return Err(not_administrator().into());
     }
     app.hosts.check(request.uri(), request.headers(), connection.local, || None)?;
-    let endpoint = endpoint?;
     let (parts, body) = request.into_parts();
     let body = async || {
         let content_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         media::expect_json(content_type)?;
         body::read(body, &parts, BODY_BYTES_MAX, Code::BatchTooLarge, client.request_memory()).await
     };
+    if service.node.config().is_pod {
+        match (&parts.method, parts.uri.path()) {
+            (&Method::GET, paths::POD) => {
+                return Ok(response::json(StatusCode::OK, &service.node.pod_report()));
+            }
+            (&Method::POST, paths::POD_DISCARD) => {
+                return Ok(pod::discard(&service.node, &body().await?.bytes).await?);
+            }
+            _ => pod::check_usable(&service.node)?,
+        }
+    }
+    let endpoint = endpoint?;
     let response = match endpoint.operation {
         Operation::Identity => response::json(StatusCode::OK, &bootstrap::identity(service)),
         Operation::Bootstrap => bootstrap::bootstrap(service, &body().await?.bytes).await?,

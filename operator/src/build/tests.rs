@@ -55,16 +55,16 @@ fn find<'o>(objects: &'o [Value], kind: &str) -> &'o Value {
     objects.iter().find(|object| object["kind"] == kind).unwrap()
 }
 
-/// Compares with a golden file, or updates it if `UPDATE_GOLDEN` is set.
+/// Compares with a golden file, or updates it if `HCUBE_BLESS` is set.
 fn assert_golden(name: &str, objects: &[Value]) {
     let text = objects.iter().map(to_yaml).collect::<Vec<_>>().join("---\n");
     let path = Path::new("tests/golden").join(name);
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+    if std::env::var_os("HCUBE_BLESS").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, &text).unwrap();
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(golden == text, "{} differs; UPDATE_GOLDEN=1 updates it:\n{text}", path.display());
+    assert!(golden == text, "{} differs; HCUBE_BLESS=1 updates it:\n{text}", path.display());
 }
 
 #[test]

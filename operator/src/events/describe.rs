@@ -42,6 +42,13 @@ pub(crate) fn action(action: &PlanAction, names: &ObjectNames) -> (&'static str,
         PlanAction::Remove { ordinal, node, .. } => {
             ("Removed", format!("removed {} (node {node}) from the hypercube", pod(ordinal)))
         }
+        PlanAction::Discard { ordinal, why, .. } => {
+            ("DataDiscarded", format!("emptied the volume of {}: {why}", pod(ordinal)))
+        }
+        PlanAction::KeepClaim { ordinal } => (
+            "VolumeKept",
+            format!("the volume of {} came with data, so scaling down keeps its claim", pod(ordinal)),
+        ),
         PlanAction::DeleteClaim { ordinal, why, .. } => {
             ("VolumeDeleted", format!("deleted the volume of {}: {why}", pod(ordinal)))
         }

@@ -17,6 +17,7 @@ use crate::names::{FIELD_MANAGER, JOINED_ANNOTATION, ObjectNames, RETIRED_ANNOTA
 use crate::peers::any_peer::send_to_any;
 use crate::peers::{MemberChange, PeerEndpoint};
 use crate::plan::{BootstrapPhase, PlanAction, PlanInput};
+use crate::secrets::HypercubeSecrets;
 use crate::status::BootstrapRecord;
 
 /// Limit for a change of the members. It is short, because the status is only written after all actions.
@@ -27,6 +28,7 @@ pub(super) async fn run(
     context: &Context,
     input: PlanInput<'_>,
     peers: &[PeerEndpoint],
+    secrets: &HypercubeSecrets,
     record: &mut BootstrapRecord,
     action: &PlanAction,
 ) -> Result<(), Error> {
@@ -57,8 +59,7 @@ pub(super) async fn run(
         PlanAction::Add { ordinal, .. } => {
             // Annotate the claim before the peer joins. The volume of a claim without the annotation never held data.
             if input.observed.claims.get(ordinal).is_some_and(|claim| !claim.joined) {
-                let patch = json!({ "metadata": { "annotations": { JOINED_ANNOTATION: "true" } } });
-                patch_claim(context, input.names, *ordinal, &patch).await?;
+                keep_claim(context, input.names, *ordinal).await?;
             }
             change_members(context, input, peers, action).await
         }
@@ -68,6 +69,12 @@ pub(super) async fn run(
                 Some(uid) => retire_claim(context, input.names, *ordinal, uid, *node).await,
                 None => Ok(()),
             }
+        }
+        PlanAction::KeepClaim { ordinal } => keep_claim(context, input.names, *ordinal).await,
+        PlanAction::Discard { ordinal, incarnation, .. } => {
+            let ip = input.observed.pods.get(ordinal).and_then(|pod| pod.ip.clone());
+            let peer = PeerEndpoint::new(input.names, *ordinal, ip.ok_or(Error::NoResponse)?, secrets);
+            Ok(context.peers.discard(&peer, *incarnation).await?)
         }
         PlanAction::Restart { ordinal, uid, .. } => {
             let pods: Api<Pod> = Api::namespaced(context.client.clone(), &input.names.namespace);
@@ -137,6 +144,11 @@ fn member_change(input: PlanInput<'_>, action: &PlanAction) -> Option<MemberChan
         PlanAction::Remove { node, .. } => MemberChange::Remove(*node, cluster),
         _ => return None,
     })
+}
+
+async fn keep_claim(context: &Context, names: &ObjectNames, ordinal: u16) -> Result<(), Error> {
+    let patch = json!({ "metadata": { "annotations": { JOINED_ANNOTATION: "true" } } });
+    patch_claim(context, names, ordinal, &patch).await
 }
 
 /// Annotates the claim of a removed node with its id.

@@ -3,7 +3,10 @@
 use hcube_core::ids::NodeId;
 use hcube_crd::Amount;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, PodStatus};
+use k8s_openapi::api::core::v1::{
+    ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, PodStatus,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::pod_creation::PERSISTENT_SECONDS;
 use super::state::{ObservedClaim, ObservedPod, ObservedStatefulSet, PodFailure};
@@ -11,6 +14,10 @@ use crate::names::{FEATURE_LEVEL_ENV, JOINED_ANNOTATION, RETIRED_ANNOTATION, SEC
 
 /// Waiting reasons of a container that starts normally.
 const STARTING: &[&str] = &["ContainerCreating", "PodInitializing"];
+const CRASH_LOOP: &str = "CrashLoopBackOff";
+/// Kubernetes sets it on a claim for which no volume exists.
+const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
+const MINIKUBE_PROVISIONER: &str = "k8s.io/minikube-hostpath";
 
 pub(super) fn observed_stateful_set(object: &StatefulSet) -> Option<ObservedStatefulSet> {
     let spec = object.spec.as_ref()?;
@@ -44,6 +51,7 @@ pub(crate) fn observed_pod(object: &Pod, zone: String, now: i64) -> ObservedPod 
     ObservedPod {
         uid: object.metadata.uid.clone().unwrap_or_default(),
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty()),
+        machine: object.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
         zone,
         ready: condition(status, "Ready").is_some_and(|ready| ready.status == "True"),
         terminating: object.metadata.deletion_timestamp.is_some(),
@@ -67,20 +75,28 @@ fn failure(status: Option<&PodStatus>, now: i64) -> Option<PodFailure> {
         });
     }
     let mut containers = status?.container_statuses.as_ref()?.iter();
+    if let Some(message) = containers.clone().find_map(repeated_crash) {
+        return Some(PodFailure { reason: CRASH_LOOP.into(), message, is_recent: false });
+    }
     let (container, waiting) = containers.find_map(|container| {
         container.state.as_ref().and_then(|state| state.waiting.as_ref()).map(|waiting| (container, waiting))
     })?;
     let reason = waiting.reason.clone().filter(|reason| !STARTING.contains(&reason.as_str()))?;
-    let crash = (reason == "CrashLoopBackOff").then(|| crash_message(container)).flatten();
+    let crash = (reason == CRASH_LOOP).then(|| crash_message(container.last_state.as_ref())).flatten();
     let message = crash.or_else(|| waiting.message.clone());
     let message = message.unwrap_or_else(|| "the container does not start".into());
     Some(PodFailure { reason, message, is_recent: false })
 }
 
+/// The error with which a container has just exited twice. Kubernetes shows this state for a part of each back-off.
+fn repeated_crash(container: &ContainerStatus) -> Option<String> {
+    crash_message(container.last_state.as_ref()).and(crash_message(container.state.as_ref()))
+}
+
 /// Extracts the error from the last output of a crashed container, without its backtrace. It says more than the message
 /// of Kubernetes, which only reports the restart.
-fn crash_message(container: &ContainerStatus) -> Option<String> {
-    let output = container.last_state.as_ref()?.terminated.as_ref()?.message.as_ref()?;
+fn crash_message(state: Option<&ContainerState>) -> Option<String> {
+    let output = state?.terminated.as_ref()?.message.as_ref()?;
     let lines: Vec<&str> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let is_start = |line: &&str| line.starts_with("Error: ") || line.starts_with("thread '");
     let is_end = |line: &str| line.starts_with("note: ") || line.ends_with("backtrace:");
@@ -88,9 +104,17 @@ fn crash_message(container: &ContainerStatus) -> Option<String> {
     Some(message.take_while(|line| !is_end(line)).collect::<Vec<_>>().join(" "))
 }
 
-pub(super) fn observed_claim(object: &PersistentVolumeClaim) -> Option<ObservedClaim> {
+/// `created` is the creation time of the Hypercube.
+pub(super) fn observed_claim(
+    object: &PersistentVolumeClaim,
+    created: Option<&Time>,
+) -> Option<ObservedClaim> {
     let annotations = object.metadata.annotations.as_ref();
     let capacity = object.status.as_ref().and_then(|status| status.capacity.as_ref());
+    let provisioner = annotations.and_then(|annotations| annotations.get(PROVISIONER_ANNOTATION));
+    let has_source =
+        object.spec.as_ref().is_some_and(|spec| spec.data_source.is_some() || spec.data_source_ref.is_some());
+    let is_new = object.metadata.creation_timestamp.as_ref() >= created;
     Some(ObservedClaim {
         uid: object.metadata.uid.clone().unwrap_or_default(),
         requested: requested_storage(object)?,
@@ -101,6 +125,8 @@ pub(super) fn observed_claim(object: &PersistentVolumeClaim) -> Option<ObservedC
             .and_then(|annotations| annotations.get(RETIRED_ANNOTATION))
             .and_then(|node| node.parse().ok())
             .map(NodeId),
+        should_be_empty: is_new && provisioner.is_some() && !has_source,
+        is_minikube: provisioner.is_some_and(|name| name == MINIKUBE_PROVISIONER),
         terminating: object.metadata.deletion_timestamp.is_some(),
     })
 }
@@ -205,13 +231,46 @@ mod tests {
     }
 
     #[test]
+    fn container_is_failing_from_its_second_crash_on() {
+        let crashed = json!({"terminated": {"exitCode": 1, "message": "Error: why"}});
+        for (before, is_failing) in [(json!({}), false), (crashed.clone(), true)] {
+            let status = json!({"containerStatuses": [{
+                "name": "hcube", "image": "", "imageID": "", "ready": false, "restartCount": 1,
+                "state": crashed, "lastState": before,
+            }]});
+            assert_eq!(pod_with_status(status).failure.is_some(), is_failing);
+        }
+    }
+
+    #[test]
+    fn only_a_newly_provisioned_volume_should_be_empty() {
+        let time = |second: u8| json!(format!("2026-01-01T00:00:0{second}Z"));
+        let provisioned = json!({PROVISIONER_ANNOTATION: "nfs"});
+        let snapshot = json!({"kind": "VolumeSnapshot", "name": "backup"});
+        for (second, annotations, source, expected) in [
+            (5, &provisioned, &Value::Null, true),
+            (4, &provisioned, &Value::Null, false),
+            (6, &provisioned, &snapshot, false),
+            (6, &Value::Null, &Value::Null, false),
+        ] {
+            let object = json!({
+                "metadata": {"creationTimestamp": time(second), "annotations": annotations},
+                "spec": {"resources": {"requests": {"storage": "1Gi"}}, "dataSource": source},
+            });
+            let created = serde_json::from_value(time(5)).unwrap();
+            let claim = observed_claim(&serde_json::from_value(object.clone()).unwrap(), Some(&created));
+            assert_eq!(claim.unwrap().should_be_empty, expected, "{object}");
+        }
+    }
+
+    #[test]
     fn retired_claim_has_its_node_id() {
         let object = json!({
             "metadata": {"uid": "c", "annotations": {"hcube.dev/retired-node": "7"}},
             "spec": {"resources": {"requests": {"storage": "1Gi"}}},
             "status": {"capacity": {"storage": "1Gi"}},
         });
-        let claim = observed_claim(&serde_json::from_value(object).unwrap()).unwrap();
+        let claim = observed_claim(&serde_json::from_value(object).unwrap(), None).unwrap();
         assert_eq!((claim.retired, claim.capacity), (Some(NodeId(7)), Some(Amount::from("1Gi"))));
     }
 }

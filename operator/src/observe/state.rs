@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_api::admin::{MemberStatus, Members, PeerIdentity};
+use hcube_api::admin::{MemberStatus, Members, PeerIdentity, PodReport};
 use hcube_api::cluster::{Cluster, SlotPlacement};
 use hcube_api::load::Balancing;
-use hcube_core::ids::NodeId;
+use hcube_core::ids::{ClusterId, NodeId};
 use hcube_crd::Amount;
 
 /// All maps and sets have the pod's ordinal as their key.
@@ -16,6 +16,14 @@ pub struct ObservedState {
     pub claims: BTreeMap<u16, ObservedClaim>,
     /// Replies of the peers to an identity request. Pods that terminate or have no address get no request.
     pub identities: BTreeMap<u16, IdentityReply>,
+    /// Pods that have no identity, because their peer cannot start from its volume.
+    pub unusable: BTreeSet<u16>,
+    /// What keeps the peers from working. Empty while all is well. Older peers have no report.
+    pub reports: BTreeMap<u16, PodReport>,
+    /// The entries of [`crate::names::DISCARD_DATA_ANNOTATION`].
+    pub discard_requests: BTreeSet<String>,
+    /// See [`crate::names::ADOPT_DATA_ANNOTATION`].
+    pub adopt_request: Option<ClusterId>,
     /// Pods that rejected all administration tokens.
     pub unauthorized: BTreeSet<u16>,
     /// The cluster as its peers report it, or `None` if no peer responded.
@@ -47,6 +55,8 @@ pub struct ObservedStatefulSet {
 pub struct ObservedPod {
     pub uid: String,
     pub ip: Option<String>,
+    /// Name of the pod's Kubernetes node, or an empty string.
+    pub machine: String,
     /// Zone of the pod's Kubernetes node, or an empty string if it is unknown.
     pub zone: String,
     pub ready: bool,
@@ -73,10 +83,14 @@ pub struct ObservedClaim {
     /// Size of the volume, or `None` until the claim is bound.
     pub capacity: Option<Amount>,
     pub class: Option<String>,
-    /// Whether the claim belongs to a member that joined after the bootstrap.
+    /// Whether the claim belongs to a member that joined after the bootstrap, or came with data.
     pub joined: bool,
     /// The removed node that used this claim.
     pub retired: Option<NodeId>,
+    /// Whether a provisioner made the volume for this Hypercube, and was not requested to fill it.
+    pub should_be_empty: bool,
+    /// Whether the volume is a directory of minikube's default provisioner, which is named after the claim.
+    pub is_minikube: bool,
     pub terminating: bool,
 }
 
@@ -117,6 +131,13 @@ impl ObservedState {
             IdentityReply::Received(identity) => Some(identity),
             IdentityReply::Failed(_) => None,
         }
+    }
+
+    /// Whether a pod responds, and has the volume of the member at its vertex.
+    #[must_use]
+    pub fn runs_member(&self, view: &ObservedCluster, ordinal: u16) -> bool {
+        let both = self.identity(ordinal).zip(view.member_at(ordinal));
+        both.is_some_and(|(identity, member)| identity.incarnation == member.incarnation)
     }
 
     /// Whether a pod is ready and not terminating.

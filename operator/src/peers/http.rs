@@ -9,13 +9,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hcube_api::Code;
 use hcube_api::access::AccessPolicy;
-use hcube_api::admin::{Members, PeerIdentity};
+use hcube_api::admin::{Members, PeerIdentity, PodReport};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{TopicDetails, TopicPatch, TopicSummary};
 use hcube_client::{Admin, Client, ClientBuilder, Error, Name};
+use hcube_core::ids::Incarnation;
 
 use super::{MemberChange, PeerClient, PeerEndpoint, TopicChange};
 use crate::names::{ADMIN_PORT, CLIENT_PORT};
@@ -31,6 +32,19 @@ pub struct HttpPeerClient;
 impl PeerClient for HttpPeerClient {
     fn identity<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PeerIdentity, Error>> {
         with_admin(peer, READ_TIMEOUT, |admin| async move { admin.identity().await }.boxed()).boxed()
+    }
+
+    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodReport, Error>> {
+        with_admin(peer, READ_TIMEOUT, |admin| async move { admin.pod_report().await }.boxed()).boxed()
+    }
+
+    fn discard<'a>(
+        &'a self,
+        peer: &'a PeerEndpoint,
+        incarnation: Incarnation,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let send = move |admin: Admin| async move { admin.discard_pod_data(incarnation).await }.boxed();
+        with_admin(peer, READ_TIMEOUT, send).boxed()
     }
 
     fn members<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Members, Error>> {
@@ -205,7 +219,6 @@ mod tests {
     use std::sync::Arc;
 
     use hcube_api::Problem;
-    use hcube_core::ids::Incarnation;
     use hcube_tls::Authority;
     use hcube_tls::rustls::ServerConfig;
     use hcube_tls::tokio_rustls::TlsAcceptor;

@@ -52,6 +52,16 @@ pub enum PlanAction {
         /// Uid of its volume claim.
         claim: Option<String>,
     },
+    /// Empty the data directory of a pod, if it still has this ID.
+    Discard {
+        ordinal: u16,
+        incarnation: Incarnation,
+        why: String,
+    },
+    /// Mark the claim of a pod that is no member, so that scaling down does not delete the data on its volume.
+    KeepClaim {
+        ordinal: u16,
+    },
     DeleteClaim {
         ordinal: u16,
         uid: String,

@@ -1,26 +1,21 @@
 //! Bootstraps the cluster exactly once, or adopts a cluster that exists on the volumes.
 
-use std::collections::BTreeSet;
-
 use hcube_api::admin::{BootstrapMember, PeerIdentity};
 use hcube_core::ids::{ClusterId, Vertex};
 
 use super::{PlanAction, PlanInput, ReconcilePlan};
 use crate::observe::state::IdentityReply;
 
-/// Adopts the cluster ID that the volumes hold. Assigns a new one if all volumes are empty.
+/// Adopts the cluster ID that the volumes hold. Assigns a new one if all volumes are empty. `old_data` has checked that they hold
+/// at most one.
 pub(super) fn assign_cluster_id(input: PlanInput<'_>, plan: &mut ReconcilePlan) {
     let joined = joined(input);
-    let clusters: BTreeSet<ClusterId> =
-        joined.iter().filter_map(|(_, identity)| identity.cluster_id).collect();
-    if clusters.len() > 1 {
-        return plan.stall("VolumeMismatch", mixed_clusters(input, &joined));
-    }
-    if let Some(&cluster) = clusters.first() {
+    if let Some(cluster) = joined.iter().find_map(|(_, identity)| identity.cluster_id) {
         // A single foreign volume must not determine the cluster ID, so at least half of the pods have to agree or all
         // pods have to respond.
         let is_minority = joined.len() * 2 <= usize::from(plan.replicas);
-        let unreachable = first_unreachable(input, plan.replicas).filter(|_| is_minority);
+        let usable = (0..plan.replicas).filter(|ordinal| !input.observed.unusable.contains(ordinal));
+        let unreachable = first_unreachable(input, usable).filter(|_| is_minority);
         match (misplaced_volume(input, &joined), unreachable) {
             (Some(message), _) => plan.stall("VolumeMismatch", message),
             (None, Some(message)) => plan.wait("WaitingForPeers", message),
@@ -29,7 +24,7 @@ pub(super) fn assign_cluster_id(input: PlanInput<'_>, plan: &mut ReconcilePlan) 
         return;
     }
     // The volume of an unreachable pod may hold an existing cluster.
-    match first_unreachable(input, plan.replicas) {
+    match first_unreachable(input, 0..plan.replicas) {
         Some(message) => plan.wait("WaitingForPeers", message),
         None => plan.act(PlanAction::AssignClusterId { peers: input.spec.replicas }),
     }
@@ -39,13 +34,14 @@ pub(super) fn assign_cluster_id(input: PlanInput<'_>, plan: &mut ReconcilePlan) 
 pub(super) fn bootstrap(input: PlanInput<'_>, cluster: ClusterId, plan: &mut ReconcilePlan) {
     let joined = joined(input);
     if joined.iter().any(|(_, identity)| identity.cluster_id != Some(cluster)) {
-        return plan.stall("VolumeMismatch", mixed_clusters(input, &joined));
+        // `old_data` reports these volumes.
+        return;
     }
     if !joined.is_empty() {
         return plan.act(PlanAction::MarkBootstrapped);
     }
     let peers = input.status.bootstrap_peers.unwrap_or(input.spec.replicas);
-    if let Some(message) = first_unreachable(input, peers) {
+    if let Some(message) = first_unreachable(input, 0..peers) {
         return plan.wait("WaitingForPeers", message);
     }
     let member = |ordinal: u16| {
@@ -66,7 +62,8 @@ pub(super) fn bootstrap(input: PlanInput<'_>, cluster: ClusterId, plan: &mut Rec
 pub(super) fn without_view(input: PlanInput<'_>, cluster: ClusterId, plan: &mut ReconcilePlan) {
     let joined = joined(input);
     if joined.iter().any(|(_, identity)| identity.cluster_id != Some(cluster)) {
-        return plan.stall("VolumeMismatch", mixed_clusters(input, &joined));
+        // `old_data` reports these volumes.
+        return;
     }
     let replies = &input.observed.identities;
     let is_empty = |reply: &IdentityReply| match reply {
@@ -83,7 +80,7 @@ pub(super) fn without_view(input: PlanInput<'_>, cluster: ClusterId, plan: &mut 
             ),
         );
     }
-    let message = first_unreachable(input, plan.replicas)
+    let message = first_unreachable(input, 0..plan.replicas)
         .unwrap_or_else(|| "waiting for a peer that has joined the hypercube".into());
     plan.wait("PeersUnreachable", message);
 }
@@ -97,9 +94,9 @@ fn joined(input: PlanInput<'_>) -> Vec<(u16, &PeerIdentity)> {
     joined.collect()
 }
 
-/// Describes the first of `count` pods whose identity is unknown.
-fn first_unreachable(input: PlanInput<'_>, count: u16) -> Option<String> {
-    (0..count).find_map(|ordinal| {
+/// Describes the first of these pods whose identity is unknown.
+fn first_unreachable(input: PlanInput<'_>, mut ordinals: impl Iterator<Item = u16>) -> Option<String> {
+    ordinals.find_map(|ordinal| {
         let pod = input.pod(ordinal);
         match input.observed.identities.get(&ordinal) {
             Some(IdentityReply::Received(_)) => None,
@@ -125,18 +122,4 @@ fn misplaced_volume(input: PlanInput<'_>, joined: &[(u16, &PeerIdentity)]) -> Op
         "the volume of {pod} belongs to vertex {vertex}, not {ordinal}; bind each claim to its own volume again, \
          starting with {claim}"
     ))
-}
-
-fn mixed_clusters(input: PlanInput<'_>, joined: &[(u16, &PeerIdentity)]) -> String {
-    let volumes = joined.iter().map(|(ordinal, identity)| {
-        let cluster = identity.cluster_id.map(|cluster| cluster.to_string()).unwrap_or_default();
-        format!("{} has {cluster}", input.pod(*ordinal))
-    });
-    let expected = input.status.cluster_id.as_ref().map(|id| format!(", expected {id}")).unwrap_or_default();
-    let claims = input.kubectl(&format!("get pvc -l app.kubernetes.io/instance={}", input.names.name));
-    format!(
-        "the volumes belong to different hypercubes: {}{expected}. Bind each claim to its own volume again, or delete \
-         the claims with foreign volumes and their messages; {claims} lists the claims",
-        volumes.collect::<Vec<_>>().join(", ")
-    )
 }

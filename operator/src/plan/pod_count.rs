@@ -3,6 +3,7 @@
 use hcube_core::ids::NodeId;
 use hcube_crd::hypercube::WhenScaled;
 
+use super::directories::{self, Relation};
 use super::{BootstrapPhase, PlanInput};
 use crate::observe::state::{IdentityReply, ObservedCluster};
 
@@ -45,7 +46,8 @@ pub(super) fn possible_member(input: PlanInput<'_>, view: &ObservedCluster, ordi
     let retired = input.observed.claims.get(&ordinal).and_then(|claim| claim.retired);
     match input.observed.identities.get(&ordinal) {
         Some(IdentityReply::Received(identity)) => {
-            let is_ours = identity.cluster_id == Some(view.members.cluster_id);
+            let relation = directories::of(input, ordinal)?.relation(input, view.members.cluster_id);
+            let is_ours = matches!(relation, Relation::Own | Relation::Removed);
             identity.node_id.filter(|node| is_ours && retired != Some(*node))
         }
         Some(IdentityReply::Failed(_)) | None if retired.is_some() => None,

@@ -28,7 +28,9 @@ pub(super) fn plan(input: PlanInput<'_>, plan: &mut ReconcilePlan) {
         plan.actions.extend(failing);
         return;
     }
-    if pods().any(|(_, pod)| pod.terminating) {
+    // A peer that empties its volume is about to restart.
+    let is_discarding = plan.actions.iter().any(|action| matches!(action, PlanAction::Discard { .. }));
+    if is_discarding || pods().any(|(_, pod)| pod.terminating) {
         return;
     }
     if matches!(input.phase(), BootstrapPhase::Done(_)) {

@@ -22,17 +22,7 @@ pub(super) fn plan(input: PlanInput<'_>, view: &ObservedCluster, plan: &mut Reco
                 plan.act(PlanAction::Add { ordinal, incarnation, zone, replaces: None });
                 continue;
             }
-            Some(IdentityReply::Received(identity))
-                if identity.cluster_id != Some(view.members.cluster_id) =>
-            {
-                let message = format!(
-                    "the volume of {pod} belongs to another hypercube; if you do not need its messages, delete the \
-                     claim {}",
-                    input.names.claim(ordinal)
-                );
-                plan.stall("VolumeMismatch", message);
-            }
-            // The peer has joined, but the view is older.
+            // The peer has joined, but the view is older. Or it has old data, which `old_data` handles.
             Some(IdentityReply::Received(_)) => {
                 plan.wait("Joining", format!("waiting until all peers list {pod} as a member"));
             }

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod feature_level;
+mod old_data;
 mod rolling_update;
 mod scaling;
 pub(crate) mod scenario;

@@ -9,7 +9,7 @@ use super::member_state;
 use crate::count::counted;
 use crate::events::describe;
 use crate::observe::ObservedCluster;
-use crate::plan::{BootstrapPhase, Notice, PlanInput, ReconcilePlan, Severity};
+use crate::plan::{BootstrapPhase, NAME_RESOLUTION_FAILED, Notice, PlanInput, ReconcilePlan, Severity};
 
 const SEE_STALLED: &str = "the spec is not reached; see the message of the condition Stalled";
 
@@ -19,13 +19,18 @@ pub(crate) fn conditions(input: PlanInput<'_>, plan: &ReconcilePlan) -> Vec<Cond
         BootstrapPhase::Done(cluster) => input.view(cluster),
         BootstrapPhase::New | BootstrapPhase::InProgress(_) => None,
     };
+    let ready = ready(input, plan, view);
+    // No other condition may report that all is well then.
+    let outage = (ready.status != Some(true)).then_some(&ready);
+    let degraded = degraded(input, plan, view, outage);
+    let fault = outage.or((degraded.status == Some(true)).then_some(&degraded));
     vec![
-        ready(input, plan, view),
-        stalled(plan),
-        reconciling(input, plan, view),
+        ready.clone(),
+        stalled(plan, outage),
+        reconciling(input, plan, view, fault),
         draining(plan, view),
         rebalancing(view),
-        degraded(input, plan, view),
+        degraded,
     ]
 }
 
@@ -55,6 +60,11 @@ fn ready(input: PlanInput<'_>, plan: &ReconcilePlan, view: Option<&ObservedClust
     let slots = &view.cluster.slots;
     let unavailable = slots.iter().filter(|slot| slot.majority_down || slot.majority_lost).count();
     let any_ready = || view.members.members.iter().any(|member| input.observed.is_ready(member.vertex.0));
+    let causes = ["MajorityLost", "MetadataLost", NAME_RESOLUTION_FAILED];
+    let cause = plan.notices.iter().find(|notice| causes.contains(&notice.reason));
+    if let Some(Notice { reason, message, .. }) = cause.filter(|_| unavailable > 0 || !any_ready()) {
+        return ConditionDraft::new(READY, false, reason, message);
+    }
     if unavailable == 0 && !any_ready() {
         let message = format!(
             "no pod is ready, so clients cannot connect through the Service {}; see {}",
@@ -67,10 +77,6 @@ fn ready(input: PlanInput<'_>, plan: &ReconcilePlan, view: Option<&ObservedClust
         let peers = counted(view.peers(), "peer serves", "peers serve");
         let message = format!("{peers} {}", counted(slots.len(), "slot", "slots"));
         return ConditionDraft::new(READY, true, "Serving", message);
-    }
-    let is_loss = |notice: &&Notice| ["MajorityLost", "MetadataLost"].contains(&notice.reason);
-    if let Some(loss) = plan.notices.iter().find(is_loss) {
-        return ConditionDraft::new(READY, false, loss.reason, &loss.message);
     }
     let cause = match unavailable_pods(input, view).join(", ") {
         none if none.is_empty() => {
@@ -97,16 +103,26 @@ fn unavailable_pods(input: PlanInput<'_>, view: &ObservedCluster) -> Vec<String>
     vertices.filter(is_unavailable).map(|vertex| input.names.pod(vertex)).collect()
 }
 
-fn stalled(plan: &ReconcilePlan) -> ConditionDraft {
+fn stalled(plan: &ReconcilePlan, outage: Option<&ConditionDraft>) -> ConditionDraft {
     match summary(plan, Severity::Stalled) {
         Some((reason, message)) => ConditionDraft::new(STALLED, true, reason, message),
+        None if outage.is_some() => {
+            let message = "the hypercube is not ready, but may get there by itself; see the condition Ready";
+            ConditionDraft::new(STALLED, false, "NoProblem", message)
+        }
         None => ConditionDraft::new(STALLED, false, "NoProblem", "no problem needs your attention"),
     }
 }
 
 /// False only when the last change is complete. A change that has failed is not.
-fn reconciling(input: PlanInput<'_>, plan: &ReconcilePlan, view: Option<&ObservedCluster>) -> ConditionDraft {
-    match difference(input, plan, view) {
+fn reconciling(
+    input: PlanInput<'_>,
+    plan: &ReconcilePlan,
+    view: Option<&ObservedCluster>,
+    fault: Option<&ConditionDraft>,
+) -> ConditionDraft {
+    let recovering = fault.map(|fault| ("Recovering", fault.message.clone()));
+    match difference(input, plan, view).or(recovering) {
         Some((reason, message)) => ConditionDraft::new(RECONCILING, true, reason, message),
         None => ConditionDraft::new(RECONCILING, false, "Settled", "the hypercube matches its spec"),
     }
@@ -156,12 +172,12 @@ fn draining(plan: &ReconcilePlan, view: Option<&ObservedCluster>) -> ConditionDr
 
 fn rebalancing(view: Option<&ObservedCluster>) -> ConditionDraft {
     let Some(rebalance) = view.map(|view| view.cluster.rebalance) else {
-        let message = "no peer responds, so the placement of the slots is unknown";
+        let message = "no member responds, so the placement of the slots is unknown";
         return ConditionDraft::unknown(REBALANCING, "PeersUnreachable", message);
     };
     let (moving, waiting) = (rebalance.moving, rebalance.waiting);
     if moving + waiting == 0 {
-        return ConditionDraft::new(REBALANCING, false, "Balanced", "all replicas are in place");
+        return ConditionDraft::new(REBALANCING, false, "Balanced", "no slot is moving");
     }
     let paused = if rebalance.paused { "; rebalancing is paused" } else { "" };
     let message = format!(
@@ -172,9 +188,14 @@ fn rebalancing(view: Option<&ObservedCluster>) -> ConditionDraft {
     ConditionDraft::new(REBALANCING, true, "Moving", message)
 }
 
-fn degraded(input: PlanInput<'_>, plan: &ReconcilePlan, view: Option<&ObservedCluster>) -> ConditionDraft {
+fn degraded(
+    input: PlanInput<'_>,
+    plan: &ReconcilePlan,
+    view: Option<&ObservedCluster>,
+    outage: Option<&ConditionDraft>,
+) -> ConditionDraft {
     let Some(view) = view else {
-        let message = "no peer responds, so the state of the replicas is unknown";
+        let message = "no member responds, so the state of the replicas is unknown";
         return ConditionDraft::unknown(DEGRADED, "PeersUnreachable", message);
     };
     let mut problems: Vec<(&'static str, String)> = summary(plan, Severity::Degraded).into_iter().collect();
@@ -197,12 +218,20 @@ fn degraded(input: PlanInput<'_>, plan: &ReconcilePlan, view: Option<&ObservedCl
         let message = format!("{slots} fewer replicas than the replication factor {factor}; see {command}");
         problems.push(("UnderReplicated", message));
     }
-    match problems.first() {
-        None => {
-            let message = "all peers are available and all slots have their replicas";
+    let is_joining = |member| member_state(input, member) == HypercubeMemberState::Joining;
+    let is_starting =
+        view.members.members.iter().any(is_joining) && summary(plan, Severity::Stalled).is_none();
+    match (problems.first(), outage) {
+        (None, Some(_)) if is_starting => {
+            let message = "the peers are starting, so the state of the replicas is unknown";
+            ConditionDraft::unknown(DEGRADED, "PeersStarting", message)
+        }
+        (None, Some(ready)) => ConditionDraft::new(DEGRADED, true, &ready.reason, &ready.message),
+        (None, None) => {
+            let message = "all slots have their replicas, and the peers that hold them are available";
             ConditionDraft::new(DEGRADED, false, "Complete", message)
         }
-        Some((reason, _)) => {
+        (Some((reason, _)), _) => {
             let message = problems.iter().map(|(_, message)| message.as_str()).collect::<Vec<_>>().join("; ");
             ConditionDraft::new(DEGRADED, true, reason, message)
         }

@@ -31,7 +31,7 @@ fn pods_join_in_the_order_of_their_vertices() {
         assert_eq!(scenario.steps(), steps, "{scenario:#?}");
     }
     let foreign = desired().set(5).pods(3..5).joined(3, OTHER).empty(4..5);
-    assert_eq!(foreign.steps(), "5 pods");
+    assert_eq!(foreign.steps(), "5 pods, keep claim 3");
     assert_eq!(foreign.reasons(Severity::Stalled), ["VolumeMismatch"]);
 }
 

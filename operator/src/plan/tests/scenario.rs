@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hcube_api::admin::{LostMember, MemberStatus, Members, PeerIdentity};
+use hcube_api::admin::{LostMember, MemberStatus, Members, PeerIdentity, UnusableDirectory};
 use hcube_api::cluster::{Cluster, Group, MemberState, Rebalance, SlotPlacement, SlotState};
 use hcube_api::label::Label;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Slot, Vertex};
@@ -100,6 +100,8 @@ impl PlanScenario {
             class: None,
             joined: false,
             retired: None,
+            should_be_empty: false,
+            is_minikube: false,
             terminating: false,
         };
         self.observed.claims.insert(ordinal, claim);
@@ -169,6 +171,12 @@ impl PlanScenario {
         self
     }
 
+    /// A pod with the volume of another one.
+    pub fn identity_of(self, ordinal: u16, other: u16) -> Self {
+        let identity = self.observed.identity(other).unwrap().clone();
+        self.identity(ordinal, identity)
+    }
+
     /// A peer that belongs to a cluster, at its own vertex.
     pub fn joined(self, ordinal: u16, cluster: ClusterId) -> Self {
         self.identity(
@@ -187,6 +195,23 @@ impl PlanScenario {
     pub fn unreachable(mut self, ordinal: u16) -> Self {
         self.observed.identities.insert(ordinal, IdentityReply::Failed("refused".into()));
         self.pod(ordinal, |pod| pod.ready = false)
+    }
+
+    /// A peer that cannot start from the first volume of its vertex. Without damage, its node was removed.
+    pub fn unusable(mut self, ordinal: u16, cluster: ClusterId, damage: Option<&str>) -> Self {
+        let directory =
+            UnusableDirectory::new(disk(ordinal), Some((cluster, node(ordinal))), damage.map(str::to_owned));
+        self.observed.reports.entry(ordinal).or_default().unusable = Some(directory);
+        self.observed.unusable.insert(ordinal);
+        self.unreachable(ordinal)
+    }
+
+    /// All peers are new enough to have a report.
+    pub fn with_reports(mut self) -> Self {
+        for &ordinal in self.observed.pods.keys() {
+            self.observed.reports.entry(ordinal).or_default();
+        }
+        self
     }
 
     /// A cluster view with this many members. Each slot has as many replicas as the spec sets.
@@ -348,6 +373,8 @@ fn describe(action: &PlanAction) -> String {
         PlanAction::Drain { ordinal, .. } => format!("drain {ordinal}"),
         PlanAction::CancelDrain { ordinal, .. } => format!("cancel {ordinal}"),
         PlanAction::Remove { ordinal, .. } => format!("remove {ordinal}"),
+        PlanAction::Discard { ordinal, .. } => format!("discard {ordinal}"),
+        PlanAction::KeepClaim { ordinal } => format!("keep claim {ordinal}"),
         PlanAction::DeleteClaim { ordinal, .. } => format!("delete claim {ordinal}"),
         PlanAction::Restart { ordinal, .. } => format!("restart {ordinal}"),
         PlanAction::Expand { ordinal, size } => format!("expand {ordinal} to {size}"),

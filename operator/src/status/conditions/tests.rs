@@ -1,5 +1,6 @@
 //! The conditions in typical situations.
 
+use hcube_api::admin::FailedLookup;
 use hcube_crd::conditions::{DEGRADED, READY, RECONCILING, STALLED};
 use serde_json::json;
 
@@ -189,4 +190,75 @@ fn peers_that_join_or_leave_are_not_missing() {
         assert_eq!(scenario.condition(RECONCILING).status, Some(true));
     }
     assert_condition(&settled().unreachable(2), DEGRADED, true, "PeersNotReady");
+}
+
+fn without_dns(mut scenario: PlanScenario, seconds: u64) -> PlanScenario {
+    let mut failure = FailedLookup::default();
+    failure.host = "demo-peers.n".into();
+    failure.seconds = seconds;
+    scenario.observed.reports.entry(0).or_default().failed_lookup = Some(failure);
+    scenario
+}
+
+#[test]
+fn lasting_dns_failure_is_named_by_all_conditions() {
+    let unready = (0..3).fold(settled(), |scenario, ordinal| scenario.pod(ordinal, |pod| pod.ready = false));
+    let starting = without_majority(unready.status_members(0));
+    let recent = without_dns(starting.clone(), 10);
+    assert_condition(&recent, STALLED, false, "NoProblem");
+    assert_eq!(recent.condition(DEGRADED).status, None);
+    let lasting = without_dns(starting, 31);
+    for (kind, status) in [(READY, false), (STALLED, true), (DEGRADED, true)] {
+        assert_condition(&lasting, kind, status, "NameResolutionFailed");
+        assert!(lasting.condition(kind).message.contains("demo-peers.n"));
+    }
+}
+
+#[test]
+fn volume_that_cannot_be_written_is_named() {
+    let crashing = |error: &str| {
+        let scenario = settled().failing(2, "CrashLoopBackOff");
+        scenario.pod(2, |pod| pod.failure.as_mut().unwrap().message = format!("Error: {error}"))
+    };
+    let denied = "cannot use /data/hcube as data directory: Permission denied (os error 13)";
+    for (error, reason) in [
+        (denied, "VolumeNotWritable"),
+        ("cannot read the log: Read-only file system (os error 30)", "VolumeNotWritable"),
+        ("invalid cluster secret Caused by: Permission denied (os error 13)", "PodFailing"),
+        ("data directory /data/hcube is in use by another process", "PodFailing"),
+    ] {
+        assert_condition(&crashing(error), STALLED, true, reason);
+        assert_condition(&crashing(error), DEGRADED, true, reason);
+    }
+    let mut minikube = crashing(denied);
+    minikube.observed.claims.get_mut(&2).unwrap().is_minikube = true;
+    assert!(minikube.condition(STALLED).message.contains(" /tmp/hostpath-provisioner/n/data-demo-2`"));
+}
+
+#[test]
+fn conditions_agree_in_every_combination_of_faults() {
+    let faults: [fn(PlanScenario) -> PlanScenario; 10] = [
+        without_majority,
+        |scenario| without_dns(scenario, 60),
+        |scenario| scenario.status_members(0),
+        |scenario| scenario.pod(0, |pod| pod.ready = false),
+        |scenario| scenario.unreachable(1),
+        |scenario| scenario.pod(1, |pod| pod.ready = true),
+        |scenario| scenario.empty(2..3),
+        |scenario| scenario.failing(2, "CrashLoopBackOff"),
+        |scenario| scenario.cluster(|cluster| cluster.rebalance.under_replicated = 1),
+        |mut scenario| {
+            scenario.observed.view = None;
+            scenario
+        },
+    ];
+    for combination in 0..1 << faults.len() {
+        let chosen = faults.iter().enumerate().filter(|(bit, _)| (combination >> bit) & 1 == 1);
+        let scenario = chosen.fold(settled(), |scenario, (_, fault)| fault(scenario));
+        let [ready, stalled, reconciling, degraded] =
+            [READY, STALLED, RECONCILING, DEGRADED].map(|kind| scenario.condition(kind).status);
+        assert!(ready == Some(true) || degraded != Some(false), "{combination:b}");
+        let is_well = [ready, stalled, degraded] == [Some(true), Some(false), Some(false)];
+        assert!(is_well || reconciling == Some(true), "{combination:b}");
+    }
 }
