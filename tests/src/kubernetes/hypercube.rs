@@ -42,7 +42,9 @@ impl<'n> Hypercube<'n> {
     pub fn connect(namespace: &'n Namespace, name: &str, peers: u16) -> Self {
         let name_of = |vertex: u16| format!("reach-{name}-{vertex}");
         let service = |vertex: u16| service(&name_of(vertex), &format!("{name}-{vertex}"), 8000);
-        namespace.apply(&(0..peers).map(service).collect::<Vec<_>>());
+        if peers > 0 {
+            namespace.apply(&(0..peers).map(service).collect::<Vec<_>>());
+        }
         let forwards: Vec<TcpForward> =
             (0..peers).map(|vertex| forward(namespace, &name_of(vertex))).collect();
         let endpoints =

@@ -13,6 +13,7 @@ mod kafka_groups;
 mod kafka_producers;
 mod kubectl_wait;
 mod lost_pods;
+mod minikube;
 mod multiple_hypercubes;
 mod outages;
 mod port_forward;
