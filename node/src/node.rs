@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hcube_api::admin::{PodReport, UnusableDirectory};
+use hcube_api::admin::{PodDiagnosis, UnusableDirectory};
 use hcube_broker::start::StartError;
 use hcube_core::ids::{ClusterId, Incarnation};
 use hcube_core::meta::{self, Founder, GenesisError, Meta};
@@ -218,8 +218,8 @@ impl Node {
         self.unusable.as_ref()
     }
 
-    pub(crate) fn pod_report(&self) -> PodReport {
-        let mut report = PodReport::default();
+    pub(crate) fn pod_report(&self) -> PodDiagnosis {
+        let mut report = PodDiagnosis::default();
         report.unusable.clone_from(&self.unusable);
         report.failed_lookup = self.shared.dns.failure();
         if let Some(handle) = self.handle() {

@@ -5,7 +5,7 @@ mod http;
 
 use futures_util::future::BoxFuture;
 use hcube_api::access::AccessPolicy;
-use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodReport};
+use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
 use hcube_api::kafka_groups::KafkaGroupDescription;
@@ -74,7 +74,7 @@ pub enum TopicChange {
 /// Sends requests to peers. Each request completes or fails within seconds.
 pub trait PeerClient: Send + Sync {
     fn identity<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PeerIdentity, Error>>;
-    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodReport, Error>>;
+    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodDiagnosis, Error>>;
     /// Deletes the data of a peer, if its directory has this ID.
     fn discard<'a>(
         &'a self,

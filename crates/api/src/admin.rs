@@ -16,7 +16,7 @@ use crate::error::Problem;
 use crate::json::UuidSchema;
 
 pub use join::{INVITATION_PREFIX, JoinServer, ServerSecrets, is_invitation};
-pub use pod::{DiscardDirectory, FailedLookup, PodReport, UnusableDirectory};
+pub use pod::{DiscardDirectory, FailedLookup, PodDiagnosis, UnusableDirectory};
 pub use recovery::{Recovered, UnsafeRecover};
 
 pub use members::{

@@ -3,7 +3,7 @@
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, DiscardDirectory, MemberStatus, Members, PatchCluster,
-    PeerIdentity, PodReport, ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
+    PeerIdentity, PodDiagnosis, ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
 };
 use hcube_api::cluster::Rebalance;
 use hcube_api::load::{Balancing, SetBalancing};
@@ -76,7 +76,7 @@ impl Admin {
     ///
     /// # Errors
     /// `not-found` from other peers and from older versions; see [`Error`].
-    pub async fn pod_report(&self) -> Result<PodReport, Error> {
+    pub async fn pod_report(&self) -> Result<PodDiagnosis, Error> {
         self.client.execute(&ApiRequest::get(paths::POD)).await?.json()
     }
 

@@ -15,6 +15,8 @@ use crate::names::{FEATURE_LEVEL_ENV, JOINED_ANNOTATION, RETIRED_ANNOTATION, SEC
 /// Waiting reasons of a container that starts normally.
 const STARTING: &[&str] = &["ContainerCreating", "PodInitializing"];
 const CRASH_LOOP: &str = "CrashLoopBackOff";
+/// Longer than the first three delays of a restart, which are 10, 20 and 40 seconds.
+const RESTART_SECONDS: i64 = 60;
 /// Kubernetes sets it on a claim for which no volume exists.
 const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 const MINIKUBE_PROVISIONER: &str = "k8s.io/minikube-hostpath";
@@ -85,7 +87,15 @@ fn failure(status: Option<&PodStatus>, now: i64) -> Option<PodFailure> {
     let crash = (reason == CRASH_LOOP).then(|| crash_message(container.last_state.as_ref())).flatten();
     let message = crash.or_else(|| waiting.message.clone());
     let message = message.unwrap_or_else(|| "the container does not start".into());
-    Some(PodFailure { reason, message, is_recent: false })
+    let is_recent = reason == CRASH_LOOP && has_just_ended_well(container, now);
+    Some(PodFailure { reason, message, is_recent })
+}
+
+/// A peer exits to empty its volume. The kubelet may delay its next start as after a crash.
+fn has_just_ended_well(container: &ContainerStatus, now: i64) -> bool {
+    let ended = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+    let time = ended.filter(|ended| ended.exit_code == 0).and_then(|ended| ended.finished_at.as_ref());
+    time.is_some_and(|time| now - time.0.as_second() < RESTART_SECONDS)
 }
 
 /// The error with which a container has just exited twice. Kubernetes shows this state for a part of each back-off.
@@ -239,6 +249,19 @@ mod tests {
                 "state": crashed, "lastState": before,
             }]});
             assert_eq!(pod_with_status(status).failure.is_some(), is_failing);
+        }
+    }
+
+    #[test]
+    fn delay_after_a_clean_exit_may_solve_itself() {
+        for (code, second, is_recent) in [(0, 50, true), (1, 50, false), (0, 0, false)] {
+            let time = format!("2026-01-01T00:00:{second:02}Z");
+            let status = json!({"containerStatuses": [{
+                "name": "hcube", "image": "", "imageID": "", "ready": false, "restartCount": 1,
+                "state": {"waiting": {"reason": CRASH_LOOP}},
+                "lastState": {"terminated": {"exitCode": code, "finishedAt": time}},
+            }]});
+            assert_eq!(pod_with_status(status).failure.unwrap().is_recent, is_recent);
         }
     }
 

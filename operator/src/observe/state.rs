@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_api::admin::{MemberStatus, Members, PeerIdentity, PodReport};
+use hcube_api::admin::{MemberStatus, Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::{Cluster, SlotPlacement};
 use hcube_api::load::Balancing;
 use hcube_core::ids::{ClusterId, NodeId};
@@ -19,7 +19,7 @@ pub struct ObservedState {
     /// Pods that have no identity, because their peer cannot start from its volume.
     pub unusable: BTreeSet<u16>,
     /// What keeps the peers from working. Empty while all is well. Older peers have no report.
-    pub reports: BTreeMap<u16, PodReport>,
+    pub reports: BTreeMap<u16, PodDiagnosis>,
     /// The entries of [`crate::names::DISCARD_DATA_ANNOTATION`].
     pub discard_requests: BTreeSet<String>,
     /// See [`crate::names::ADOPT_DATA_ANNOTATION`].

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hcube_api::Code;
 use hcube_api::access::AccessPolicy;
-use hcube_api::admin::{Members, PeerIdentity, PodReport};
+use hcube_api::admin::{Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
 use hcube_api::kafka_groups::KafkaGroupDescription;
@@ -34,7 +34,7 @@ impl PeerClient for HttpPeerClient {
         with_admin(peer, READ_TIMEOUT, |admin| async move { admin.identity().await }.boxed()).boxed()
     }
 
-    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodReport, Error>> {
+    fn report<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PodDiagnosis, Error>> {
         with_admin(peer, READ_TIMEOUT, |admin| async move { admin.pod_report().await }.boxed()).boxed()
     }
 

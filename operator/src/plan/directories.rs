@@ -7,7 +7,7 @@ use crate::observe::state::ObservedCluster;
 
 /// A data directory that is not empty.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Directory<'i> {
+pub(super) struct PodDirectory<'i> {
     pub ordinal: u16,
     pub incarnation: Incarnation,
     /// `None` if the identity file is lost.
@@ -38,14 +38,14 @@ pub(super) enum Relation {
 }
 
 /// Returns the directories of the pods that have responded.
-pub(super) fn all(input: PlanInput<'_>) -> Vec<Directory<'_>> {
+pub(super) fn all(input: PlanInput<'_>) -> Vec<PodDirectory<'_>> {
     input.observed.identities.keys().filter_map(|ordinal| of(input, *ordinal)).collect()
 }
 
-pub(super) fn of(input: PlanInput<'_>, ordinal: u16) -> Option<Directory<'_>> {
+pub(super) fn of(input: PlanInput<'_>, ordinal: u16) -> Option<PodDirectory<'_>> {
     if let Some(identity) = input.observed.identity(ordinal) {
         let owner = Some(identity.cluster_id.zip(identity.node_id)?);
-        return Some(Directory {
+        return Some(PodDirectory {
             ordinal,
             incarnation: identity.incarnation,
             owner,
@@ -54,10 +54,10 @@ pub(super) fn of(input: PlanInput<'_>, ordinal: u16) -> Option<Directory<'_>> {
     }
     let unusable = input.observed.reports.get(&ordinal)?.unusable.as_ref()?;
     let state = unusable.damage.as_deref().map_or(DirectoryState::Removed, DirectoryState::Damaged);
-    Some(Directory { ordinal, incarnation: unusable.incarnation, owner: unusable.owner, state })
+    Some(PodDirectory { ordinal, incarnation: unusable.incarnation, owner: unusable.owner, state })
 }
 
-impl Directory<'_> {
+impl PodDirectory<'_> {
     pub fn cluster(&self) -> Option<ClusterId> {
         self.owner.map(|(cluster, _)| cluster)
     }

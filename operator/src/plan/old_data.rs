@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_api::cluster::MemberState;
 use hcube_core::ids::ClusterId;
 
-use super::directories::{self, Directory, DirectoryState, Relation};
+use super::directories::{self, DirectoryState, PodDirectory, Relation};
 use super::{PlanAction, PlanInput, ReconcilePlan, pod_count};
 use crate::names::{ADOPT_DATA_ANNOTATION, DISCARD_DATA_ANNOTATION};
 
@@ -20,7 +20,7 @@ const DESCRIBED_MAX: usize = 8;
 /// Plans for a Hypercube with a cluster ID.
 pub(super) fn plan(input: PlanInput<'_>, cluster: ClusterId, plan: &mut ReconcilePlan) {
     let view = input.view(cluster);
-    let mut problems: BTreeMap<&'static str, Vec<(Directory<'_>, String)>> = BTreeMap::new();
+    let mut problems: BTreeMap<&'static str, Vec<(PodDirectory<'_>, String)>> = BTreeMap::new();
     let mut to_replace = None;
     for directory in directories::all(input) {
         let ordinal = directory.ordinal;
@@ -90,8 +90,8 @@ pub(super) fn blocks_start(input: PlanInput<'_>, plan: &mut ReconcilePlan) -> bo
         return true;
     }
     let running = || all.iter().filter(|directory| directory.state == DirectoryState::Running);
-    let clusters: BTreeSet<ClusterId> = running().filter_map(Directory::cluster).collect();
-    let is_unexpected = |directory: &Directory<'_>| {
+    let clusters: BTreeSet<ClusterId> = running().filter_map(PodDirectory::cluster).collect();
+    let is_unexpected = |directory: &PodDirectory<'_>| {
         input.observed.claims.get(&directory.ordinal).is_some_and(|claim| claim.should_be_empty)
     };
     // A pod that starts later may have the retained volume of a hypercube to resume.
@@ -108,7 +108,7 @@ pub(super) fn blocks_start(input: PlanInput<'_>, plan: &mut ReconcilePlan) -> bo
             }
         }
         None if !all.is_empty() && have_all_responded => {
-            let cause = |directory: &Directory<'_>| match directory.state {
+            let cause = |directory: &PodDirectory<'_>| match directory.state {
                 DirectoryState::Damaged(damage) => format!("but {damage}"),
                 _ => "which was removed".to_owned(),
             };
@@ -121,14 +121,14 @@ pub(super) fn blocks_start(input: PlanInput<'_>, plan: &mut ReconcilePlan) -> bo
 }
 
 /// Whether the user wants a directory to be emptied. A cluster ID never stands for the data of this hypercube.
-fn is_requested(input: PlanInput<'_>, directory: &Directory<'_>, is_foreign: bool) -> bool {
+fn is_requested(input: PlanInput<'_>, directory: &PodDirectory<'_>, is_foreign: bool) -> bool {
     let requests = &input.observed.discard_requests;
     let cluster = directory.cluster().filter(|_| is_foreign);
     requests.contains(&directory.name(input)) || cluster.is_some_and(|id| requests.contains(&id.to_string()))
 }
 
-fn discard(input: PlanInput<'_>, directory: &Directory<'_>, cause: &str, plan: &mut ReconcilePlan) {
-    let Directory { ordinal, incarnation, .. } = *directory;
+fn discard(input: PlanInput<'_>, directory: &PodDirectory<'_>, cause: &str, plan: &mut ReconcilePlan) {
+    let PodDirectory { ordinal, incarnation, .. } = *directory;
     if input.observed.reports.contains_key(&ordinal) {
         let why = format!("it had {}, and {cause}", content(directory));
         return plan.act(PlanAction::Discard { ordinal, incarnation, why });
@@ -150,7 +150,7 @@ fn keep_claim(input: PlanInput<'_>, ordinal: u16, plan: &mut ReconcilePlan) {
 fn replace_member(
     input: PlanInput<'_>,
     cluster: ClusterId,
-    directory: &Directory<'_>,
+    directory: &PodDirectory<'_>,
     plan: &mut ReconcilePlan,
 ) {
     let pod = input.pod(directory.ordinal);
@@ -185,7 +185,7 @@ fn replace_member(
     plan.wait("DiscardPending", message);
 }
 
-fn content(directory: &Directory<'_>) -> String {
+fn content(directory: &PodDirectory<'_>) -> String {
     match directory.owner {
         Some((cluster, node)) => format!("the data of node {node} of hypercube {cluster}"),
         None => "the data of an unknown node".into(),
@@ -201,9 +201,9 @@ fn list_claims(input: PlanInput<'_>) -> String {
 }
 
 /// Describes directories, each with the reason why it is of no use, and the command that empties them.
-fn describe(input: PlanInput<'_>, directories: &[(Directory<'_>, String)]) -> String {
+fn describe(input: PlanInput<'_>, directories: &[(PodDirectory<'_>, String)]) -> String {
     let shown = || directories.iter().take(DESCRIBED_MAX);
-    let volume = |(directory, cause): &(Directory<'_>, String)| {
+    let volume = |(directory, cause): &(PodDirectory<'_>, String)| {
         format!("the volume of {} has {}, {cause}", input.pod(directory.ordinal), content(directory))
     };
     let command = if shown().all(|(directory, _)| input.observed.reports.contains_key(&directory.ordinal)) {
@@ -241,7 +241,7 @@ fn earlier_hypercube(input: PlanInput<'_>, cluster: ClusterId) -> String {
     )
 }
 
-fn mixed_clusters(input: PlanInput<'_>, all: &[Directory<'_>], clusters: &BTreeSet<ClusterId>) -> String {
+fn mixed_clusters(input: PlanInput<'_>, all: &[PodDirectory<'_>], clusters: &BTreeSet<ClusterId>) -> String {
     let describe = |cluster: &ClusterId| {
         let directories = all.iter().filter(|directory| directory.cluster() == Some(*cluster));
         let pods: Vec<String> = directories.map(|directory| input.pod(directory.ordinal)).collect();

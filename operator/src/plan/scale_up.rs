@@ -8,9 +8,7 @@ pub(super) fn plan(input: PlanInput<'_>, view: &ObservedCluster, plan: &mut Reco
     if desired <= present {
         return;
     }
-    if let Some(ordinal) = pod_count::retired_claim(input, view).filter(|ordinal| *ordinal < desired)
-        && pod_count::deletes_claims(input)
-    {
+    if let Some(ordinal) = pod_count::retired_claim(input, view).filter(|ordinal| *ordinal < desired) {
         let message = format!("waiting for the deletion of the old volume of {}", input.pod(ordinal));
         plan.wait("VolumeTerminating", message);
     }

@@ -34,6 +34,12 @@ fn hypercube_outlives_a_restart_of_minikube_and_its_old_directories() {
 fn shell(line: &str) -> String {
     let mut command = Command::new("bash");
     command.args(["-ec", line]).current_dir(readme::root()).stdin(Stdio::null());
+    // Build scripts watch the variables that cargo sets for a test, so a build with them would compile much again.
+    for (name, _) in std::env::vars() {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
     // The first line may have to build the programs.
     RunningCommand::start(command).finish(seconds(1800)).ok()
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct PodReport {
+pub struct PodDiagnosis {
     /// The data directory, if the peer cannot start from it.
     pub unusable: Option<UnusableDirectory>,
     /// The data directories of all nodes that the hypercube of this peer has removed or replaced.

@@ -3,6 +3,7 @@
 use hcube_api::admin::PeerIdentity;
 use hcube_api::cluster::MemberState;
 use hcube_core::ids::{Incarnation, NodeId, Vertex};
+use hcube_crd::conditions::RECONCILING;
 use serde_json::json;
 
 use super::scenario::{CLUSTER, OTHER, PlanScenario, disk, node};
@@ -132,6 +133,9 @@ fn retained_claim_blocks_scale_up_until_the_user_deletes_it() {
     let scenario = PlanScenario::healthy(3, json!({"replicas": 4, "storage": storage})).retired(3);
     assert_eq!(scenario.steps(), "3 pods");
     assert_eq!(scenario.reasons(Severity::Stalled), ["VolumeRetained"]);
+    let mut deleted = scenario;
+    deleted.observed.claims.get_mut(&3).unwrap().terminating = true;
+    assert_eq!(deleted.condition(RECONCILING).reason, "VolumeTerminating");
 }
 
 #[test]
