@@ -12,14 +12,26 @@ use tempfile::TempDir;
 const RECORD: &str = r#"#!/bin/bash
 here=$(dirname "$0")
 echo "${0##*/} $*" >>"$here/calls"
+id=$(printf 'c0ffee%058d' 0)
 "#;
 
 /// Responds like an engine in which each image is outdated. Its images need the CA certificates of the system.
 const DOCKER: &str = r#"
 case "$1 $2 $*" in
     *Labels*) echo 0123456789abcdef ;;
+    "save "*) echo "[{\"Config\":\"$id.json\"}]" >"$here/manifest.json"; tar -cC "$here" manifest.json ;;
+    "exec first "*) echo "sha256:$id" ;;
     *.Size*) echo 1048576 ;;
     "build "*) grep -q 'BEGIN CERTIFICATE' "${!#}/root/etc/ssl/certs/ca-certificates.crt" ;;
+esac
+"#;
+
+/// Always succeeds, but the node `second` keeps older images.
+const MINIKUBE: &str = r#"
+[[ $* != *second* ]] || id=0123456789abcdef
+case $* in
+    *"image ls"*) printf '{"id":"sha256:'$id'","repoTags":["docker.io/library/%s:dev"]},' hcube{,-node,-operator} ;;
+    *crictl*) printf "docker.io/library/%s   dev   ${id::13}   1MB\n" hcube{,-node,-operator} ;;
 esac
 "#;
 
@@ -31,10 +43,20 @@ struct Machine {
 impl Machine {
     /// `node` is what the first node says about its cluster: provider ID and minikube profile.
     fn new(node: &str) -> Self {
+        Self::with_nodes(node, "first")
+    }
+
+    fn with_nodes(node: &str, names: &str) -> Self {
         let machine = Self { home: tempfile::tempdir().expect("a temporary directory") };
         machine.write("docker", DOCKER);
-        machine.write("kubectl", &format!("case $1 in config) echo staging ;; get) echo '{node}' ;; esac\n"));
-        for name in ["cargo", "kind", "minikube"] {
+        machine.write(
+            "kubectl",
+            &format!(
+                "case $* in config*) echo staging ;; *providerID*) echo '{node}' ;; *) echo {names} ;; esac\n"
+            ),
+        );
+        machine.write("minikube", MINIKUBE);
+        for name in ["cargo", "kind"] {
             machine.write(name, "");
         }
         let programs = machine.home.path().join("target/release");
@@ -89,7 +111,23 @@ fn images_are_loaded_into_the_cluster_that_kubectl_uses() {
 
     let minikube = Machine::new(",mini");
     let _ = minikube.run("load", &[]).ok();
-    assert_eq!(minikube.calls("minikube"), images.map(|image| format!("--profile mini image load {image}")));
+    let calls = minikube.calls("minikube");
+    assert_eq!(
+        calls.iter().filter(|call| call.starts_with("--profile mini image load ")).count(),
+        images.len()
+    );
+}
+
+#[test]
+fn image_that_has_not_arrived_on_every_node_is_a_failure() {
+    for node in ["kind://docker/plain/first,", ",mini"] {
+        let failed = Machine::with_nodes(node, "first second").run("load", &[]).expect_code(1);
+        assert!(failed.stderr.contains("'second'") && failed.stdout.is_empty(), "{failed}");
+    }
+    let silent = Machine::new(",mini");
+    silent.write("minikube", "");
+    let failed = silent.run("load", &[]).expect_code(1);
+    assert!(failed.stderr.contains("'first'"), "{failed}");
 }
 
 #[test]
