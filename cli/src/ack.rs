@@ -5,11 +5,12 @@ use hcube_api::groups::{GroupAcks, LeaseId, LeasedMessage, PullGroup};
 use hcube_api::messages::PullQuery;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
+use hcube_cli_common::printer::Printer;
 use hcube_client::{Client, LeasedBatch, Name};
 use serde::Serialize;
 
 use crate::args::{AckArgs, SubscribeArgs};
-use crate::pull::{self, Printer};
+use crate::pull;
 use crate::subscribe::long_running_client;
 use crate::topic::age_text;
 

@@ -33,9 +33,10 @@ pub use backup::{BackupArgs, RestoreArgs};
 pub use cluster::{AdminArgs, ClusterCommand};
 pub use console::ConsoleArgs;
 pub use groups::{AckArgs, GroupCommand, WorkArgs};
+pub use hcube_input::PublishArgs;
 pub use kube::{ArgSources, K8sCommand, KubeArgs, Target};
 pub use local::LocalCommand;
-pub use messages::{PublishArgs, PullArgs, ReadArgs, SubscribeArgs};
+pub use messages::{PullArgs, ReadArgs, SubscribeArgs};
 pub use top::TopArgs;
 pub use topic::TopicCommand;
 

@@ -6,13 +6,13 @@ use hcube_api::topics::Partitioner;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Format, Output, one_line};
+use hcube_cli_common::printer::Printer;
 use hcube_cli_common::signals;
 use hcube_client::{Client, Message, Name, WatchEvent};
 use hcube_core::access::TopicPattern;
 use serde_json::json;
 
 use crate::args::keys::{GetArgs, UnsetArgs};
-use crate::pull::Printer;
 
 /// Runs `hcube get`.
 pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use hcube_api::topics::TopicDescription;
-
-use crate::publish::lines;
+use hcube_cli_common::output::lines;
 
 /// How long a command waits without a word.
 pub const STALL: Duration = Duration::from_secs(2);

@@ -6,13 +6,13 @@ use hcube_api::cluster::{Cluster, SlotPlacement};
 use hcube_api::label::Label;
 use hcube_api::topics::TopicDescription;
 use hcube_cli_common::output::{Output, Table, grouped};
+use hcube_cli_common::printer::FilterArgs;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
 use hcube_core::ids::Slot;
 use hcube_core::topic::Name;
 use serde::Serialize;
 
-use crate::args::messages::FilterArgs;
 use crate::args::{PullArgs, ReadArgs, ReplicaCommand};
 use crate::pull;
 

@@ -15,6 +15,7 @@ use hcube_api::label::Label;
 use hcube_api::messages::{Message, PullQuery, Start, unknown_partition};
 use hcube_api::topics::{Partition, TopicDescription};
 use hcube_api::{Code, Problem};
+use hcube_cli_common::output::lines;
 use hcube_cli_common::output::{Output, message_count};
 use hcube_client::{Client, Error, Name};
 use tokio::time::timeout;
@@ -22,7 +23,6 @@ use tokio::time::timeout;
 use crate::args::ReadArgs;
 use crate::args::position::Position;
 use crate::leaderless;
-use crate::publish::lines;
 use crate::transfer::compaction::may_have_holes;
 
 /// Maximum messages per request.

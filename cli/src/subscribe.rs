@@ -10,6 +10,7 @@ use hcube_api::Code;
 use hcube_api::messages::Start;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
+use hcube_cli_common::printer::Printer;
 use hcube_cli_common::signals;
 use hcube_client::{Client, Consumer, Error, GroupConsumer, Name};
 use hcube_core::access::TopicPattern;
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 use crate::args::position::Position;
 use crate::args::{PullArgs, SubscribeArgs};
 use crate::group;
-use crate::pull::{self, Printer};
+use crate::pull;
 use crate::stored::{StoredMessages, StoredQuery, skip_deleted};
 
 mod pipe;

@@ -10,6 +10,7 @@ use hcube_api::topics::{
 };
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table, counted, grouped, message_count};
+use hcube_cli_common::printer::local_time;
 use hcube_cli_common::units::Bound;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
@@ -168,9 +169,7 @@ pub async fn run(
         }
         TopicCommand::Purge { topic, before, partition } => {
             let time = match before {
-                Some(Position::Start(Start::Timestamp(ms))) => {
-                    Some(pull::local_time(ms, &TimeZone::system()))
-                }
+                Some(Position::Start(Start::Timestamp(ms))) => Some(local_time(ms, &TimeZone::system())),
                 _ => None,
             };
             let before = match before {

@@ -2,7 +2,6 @@
 
 pub mod compaction;
 pub mod groups;
-pub mod message;
 pub mod size_limit;
 pub mod snapshot;
 pub mod writer;

@@ -10,6 +10,7 @@
 //! After that, [`Node::handle`] serves requests.
 
 pub mod auth;
+mod blocking_task;
 mod bootstrap;
 pub mod config;
 mod core_runtime;

@@ -35,7 +35,7 @@ fn main() -> anyhow::Result<()> {
     let mut words = std::env::args_os().skip(1).peekable();
     match words.peek() {
         Some(word) if word == "bench" => bench(BenchPodCli::parse_from(words)),
-        _ => run::main_with(&Cli::parse().args),
+        _ => run::main_with(&Cli::parse().args, None),
     }
 }
 

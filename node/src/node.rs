@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use hcube_api::admin::{PodDiagnosis, UnusableDirectory};
 use hcube_broker::start::StartError;
 use hcube_core::ids::{ClusterId, Incarnation};
@@ -13,9 +14,10 @@ use hcube_log::OpenError;
 use hcube_log::disk::{LockError, RealDisk};
 use hcube_log::identity::{DiskIdentity, IdentityError, MemberIdentity};
 use tokio::sync::{Mutex, mpsc, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use crate::blocking_task::spawn_blocking;
 use crate::bootstrap;
 use crate::config::{self, Config};
 use crate::discard;
@@ -205,10 +207,10 @@ impl Node {
             return Ok(Self { shared, peer_address, tasks: Vec::new(), unusable });
         }
         let tasks = vec![
-            tokio::spawn(check_dns(Arc::clone(&shared))),
-            tokio::spawn(links.clone().run(listener)),
-            tokio::spawn(accept_introductions(Arc::clone(&shared), introductions)),
-            tokio::spawn(waiting::log(links, shared.handle.subscribe())),
+            tokio::spawn(check_dns(Arc::clone(&shared)).boxed()),
+            tokio::spawn(links.clone().run(listener).boxed()),
+            tokio::spawn(accept_introductions(Arc::clone(&shared), introductions).boxed()),
+            tokio::spawn(waiting::log(links, shared.handle.subscribe()).boxed()),
         ];
         Ok(Self { shared, peer_address, tasks, unusable })
     }

@@ -5,11 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hcube_core::tree::CollectTree as _;
 use hcube_tls::server::{CertificateSource, PeerCertificates};
 use hcube_tls::tokio_rustls::TlsAcceptor;
 use tokio::time::sleep;
 
 use crate::Node;
+use crate::blocking_task::spawn_blocking;
 use crate::service::phase::closed;
 use crate::service::{AccessConfig, Service};
 
@@ -54,7 +56,7 @@ impl PortTls {
             }
             let certificates = Arc::clone(&self.certificates);
             // Reads files and creates a key.
-            let refreshed = tokio::task::spawn_blocking(move || certificates.refresh()).await;
+            let refreshed = spawn_blocking(move || certificates.refresh()).await;
             for error in refreshed.unwrap_or_default() {
                 tracing::warn!(%error, "cannot read a certificate; the previous one stays in use");
             }
@@ -73,7 +75,7 @@ impl PortTls {
 fn names<'h>(node: &Node, hosts: impl Iterator<Item = &'h str>) -> Vec<String> {
     let listen = [node.config().client_listen.ip(), node.config().admin_listen.ip()];
     let listen = listen.iter().filter(|address| !address.is_unspecified()).map(ToString::to_string);
-    let names: BTreeSet<String> = hosts.map(str::to_owned).chain(listen).collect();
+    let names: BTreeSet<String> = hosts.map(str::to_owned).chain(listen).collect_tree();
     names.into_iter().collect()
 }
 

@@ -12,6 +12,7 @@ use anyhow::{Context as _, bail};
 use hcube_api::origin::WebOrigin;
 use hcube_core::{feature, limits};
 use hcube_process::{ShutdownSignal, ShutdownSignals};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::auth::trusted_issuers;
@@ -236,15 +237,22 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// Runs a peer until SIGTERM or SIGINT. Sets up logging and a runtime, so this is the main function of a process.
+/// Runs a peer until SIGTERM, SIGINT or until `end` closes. Sets up logging and a runtime, so this is the main function of
+/// a process. It is neither async nor generic, because the caller's crate would then compile the peer's futures.
 ///
 /// # Errors
-/// If the peer cannot start; see [`run`].
-pub fn main_with(args: &Args) -> anyhow::Result<()> {
+/// If the peer cannot start.
+pub fn main_with(args: &Args, end: Option<oneshot::Receiver<()>>) -> anyhow::Result<()> {
     hcube_process::init_logging(args.log_json);
     let (config, http) = args.config()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let ended = runtime.block_on(run(config, http, args.shutdown_delay(), std::future::pending()));
+    let end = async {
+        match end {
+            Some(end) => _ = end.await,
+            None => std::future::pending().await,
+        }
+    };
+    let ended = runtime.block_on(run(config, http, args.shutdown_delay(), end));
     // A pending DNS lookup would otherwise block the exit until the resolver times out.
     runtime.shutdown_timeout(EXIT_TIMEOUT);
     ended
@@ -256,7 +264,7 @@ pub fn main_with(args: &Args) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If the data directory cannot be locked or read, or an address is in use.
-pub async fn run(
+async fn run(
     config: Config,
     http: server::Config,
     shutdown_delay: Duration,

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -67,17 +68,17 @@ impl Server {
         };
         let service = Arc::new(Service::new(node, config, phases.subscribe()));
         let mut tasks = JoinSet::new();
-        tasks.spawn(ready::watch(Arc::clone(&service), phases.clone()));
+        tasks.spawn(ready::watch(Arc::clone(&service), phases.clone()).boxed());
         if let Some(tls) = &tls {
-            tasks.spawn(tls.clone().renew(Arc::clone(&service)));
+            tasks.spawn(tls.clone().renew(Arc::clone(&service)).boxed());
         }
-        tasks.spawn(kafka_lag::update_metrics(Arc::clone(&service)));
+        tasks.spawn(kafka_lag::update_metrics(Arc::clone(&service)).boxed());
         let app = Arc::new(AppState { service, hosts, tls });
         let in_use = watch::Sender::new(());
         let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
-        tasks.spawn(client.run(router::client(Arc::clone(&app)), in_use.subscribe()));
+        tasks.spawn(client.run(router::client(Arc::clone(&app)), in_use.subscribe()).boxed());
         let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));
-        tasks.spawn(admin.run(router::admin(app), in_use.subscribe()));
+        tasks.spawn(admin.run(router::admin(app), in_use.subscribe()).boxed());
         tracing::info!(client = %client_address, admin = %admin_address, "serving HTTP");
         Ok(Self { client_address, admin_address, phases, in_use, tasks })
     }

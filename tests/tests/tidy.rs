@@ -54,12 +54,13 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-sim", 5),
     ("hcube-node", 5),
     ("hcube-cli-common", 3),
+    ("hcube-input", 4),
     ("hcube-local", 4),
     ("hcube-verify", 5),
     ("hcube-cli", 6),
     ("hcube-tests", 7),
     ("hcube-compare", 7),
-    ("hcube-features", 0),
+    ("hcube-micro", 7),
 ];
 
 /// Packages without I/O, threads, clocks and randomness, with their directories.
@@ -335,9 +336,10 @@ fn cargo_builds_no_test_program_without_tests() {
                     sources.iter().any(|(file, text)| below(file) && has_documentation_test(text)),
                 ),
                 Some("bin") => {
-                    let main = sources.iter().find(|(file, _)| Path::new(file) == path);
-                    let tested = |text: &str| text.contains("#[test]") || text.contains("\nmod ");
-                    ("test", main.is_some_and(|(_, text)| tested(text)))
+                    let is_own = |file: &str| {
+                        Path::new(file) == path || (member["targets"][1].is_null() && below(file))
+                    };
+                    ("test", sources.iter().any(|(file, text)| is_own(file) && text.contains("#[test]")))
                 }
                 _ => continue,
             };

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use hcube_cli_common::printer::FilterArgs;
 use hcube_core::access::TopicPattern;
 
 use super::cluster::{ClusterCommand, PeerChoice, StatusArgs};
 use super::groups::{GroupCommand, LagArgs, SoughtGroup};
 use super::local::{DownArgs, LocalCommand, LogsArgs, UpArgs};
-use super::messages::{FilterArgs, PullArgs, ReadArgs};
+use super::messages::{PullArgs, ReadArgs};
 use super::{Command, TopicCommand};
 
 /// Commands that stand for a longer one. They are not listed in the help.

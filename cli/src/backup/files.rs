@@ -16,12 +16,12 @@ use hcube_api::topics::{MessageBytes, Partitioner, RetentionPolicy};
 use hcube_cli_common::output::{grouped, message_count};
 use hcube_client::Name;
 use hcube_core::text;
+use hcube_input::ExactMessage;
 use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::transfer::ReadPartition;
-use crate::transfer::message::ExactMessage;
 
 const MANIFEST: &str = "manifest.json";
 const CHECKSUMS: &str = "SHA256SUMS";

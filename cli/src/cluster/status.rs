@@ -1,10 +1,9 @@
 //! `hcube cluster status`.
 
 use hcube_api::cluster::{Cluster, DataLoss, MemberState, Rebalance, SlotPlacement, SlotState};
+use hcube_cli_common::output::lines::ranges;
 use hcube_cli_common::output::{Output, Table, counted};
 use hcube_cli_common::route::joined;
-
-use crate::publish::lines::ranges;
 
 /// Prints the status.
 pub fn show(cluster: &Cluster, output: &Output) -> anyhow::Result<()> {

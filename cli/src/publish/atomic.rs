@@ -13,9 +13,9 @@ use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, counted, grouped, message_count, print_info};
 use hcube_cli_common::signals;
 use hcube_client::{Error, Name};
+use hcube_input::Input;
 use serde::Serialize;
 
-use super::input::Input;
 use super::report_input;
 use crate::args::PublishArgs;
 
@@ -70,7 +70,7 @@ fn read(args: &PublishArgs, output: &Output) -> anyhow::Result<RequestBody> {
     let mut input = Input::open(args, Box::new(|notice: &str| print_info(notice)))?;
     report_input(args, &input, output);
     let mut body = RequestBody::default();
-    while let Some(message) = input.next()? {
+    while let Some(message) = input.next_message()? {
         let topic = input.topic(message.line)?.filter(|topic| *topic != args.topic);
         body.add(topic.as_ref(), message, PublishLimits::default())?;
         body.topics.insert(topic.unwrap_or_else(|| args.topic.clone()));
@@ -156,8 +156,12 @@ mod tests {
     use hcube_api::Problem;
     use hcube_client::Record;
 
-    use super::super::reader::plain;
     use super::*;
+
+    fn plain(line: u64, value: Vec<u8>) -> ParsedMessage {
+        let record = Record { key: None, headers: Vec::new(), value: value.into() };
+        ParsedMessage { line, partition: None, record }
+    }
 
     #[test]
     fn the_peer_parses_the_same_messages() {

@@ -4,9 +4,9 @@ use std::collections::{HashMap, VecDeque};
 
 use hcube_api::messages::Start;
 use hcube_cli_common::output::Output;
+use hcube_cli_common::printer::FilterArgs;
 use hcube_client::{Client, Error, Name};
 
-use crate::args::messages::FilterArgs;
 use crate::args::position::Position;
 use crate::stored::{StoredMessages, StoredQuery};
 

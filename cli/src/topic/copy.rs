@@ -8,12 +8,12 @@ use hcube_cli_common::output::{Output, message_count};
 use hcube_cli_common::signals;
 use hcube_client::Client;
 use hcube_core::topic::Name;
+use hcube_input::ExactMessage;
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use crate::args::topic::CopyArgs;
 use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
-use crate::transfer::message::ExactMessage;
 use crate::transfer::snapshot::{self, SnapshotReader};
 use crate::transfer::writer::TopicWriter;
 use crate::transfer::{compaction, new_topic};

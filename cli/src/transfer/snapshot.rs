@@ -12,11 +12,11 @@ use hcube_api::topics::TopicDetails;
 use hcube_cli_common::output::Output;
 use hcube_client::{Client, Name};
 use hcube_core::meta::TypedSettings;
+use hcube_input::ExactMessage;
 use tokio::time::{Instant, sleep};
 
 use super::ReadPartition;
 use super::compaction::{had_transactions, was_compacted};
-use super::message::ExactMessage;
 
 /// How long to wait until all partitions have a leader. An election takes about three seconds.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use hcube_core::tree::CollectTree as _;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 /// Number of size tiers below the largest one.
@@ -91,7 +92,7 @@ impl MergePolicy {
             bytes += file.live_bytes;
             is_first || bytes <= self.bytes_max
         };
-        files.into_iter().take_while(fits).map(|file| file.file.id).collect()
+        files.into_iter().take_while(fits).map(|file| file.file.id).collect_tree()
     }
 }
 

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{NodeId, ReplicaId};
+use hcube_core::tree::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 /// State of a node's replica of the metadata shard.
@@ -69,7 +70,7 @@ pub fn choose_survivor(
     statuses: &MetadataStatuses,
 ) -> Result<NodeId, RecoveryError> {
     let responses: BTreeMap<NodeId, &MetadataStatus> =
-        statuses.iter().filter_map(|(node, status)| Some((*node, status.as_ref()?))).collect();
+        statuses.iter().filter_map(|(node, status)| Some((*node, status.as_ref()?))).collect_tree();
     for (by, status) in &responses {
         if let Some(node) = status.links.iter().chain([by]).find(|node| lost.contains(node)) {
             return Err(RecoveryError::StillAlive { node: *node, by: *by });

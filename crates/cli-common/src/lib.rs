@@ -6,6 +6,7 @@ pub mod exit;
 pub mod next_step;
 pub mod output;
 pub mod peer_name;
+pub mod printer;
 pub mod progress;
 pub mod retries;
 pub mod route;

@@ -1,5 +1,6 @@
 //! The client: sends requests, retries them and discovers the members.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,8 +70,15 @@ impl Client {
         Self { inner: Arc::new(ClientInner { http, directory, liveness, config, streams }), zone: None }
     }
 
-    /// Sends a request, with retries.
-    pub(crate) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+    /// Sends a request, with retries. The future is boxed, because each crate that awaits it would otherwise compile it again.
+    pub(crate) fn execute<'r>(
+        &'r self,
+        request: &'r ApiRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<ApiResponse, Error>> + Send + Sync + 'r>> {
+        Box::pin(self.execute_with_retries(request))
+    }
+
+    async fn execute_with_retries(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let mut attempts = self.attempts(self.inner.config.retry_timeout + request.wait);
         attempts.prefer = request.prefer;
         attempts.is_idempotent = request.is_idempotent;

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hcube_core::conf::ConfState;
 use hcube_core::ids::ReplicaId;
+use hcube_core::tree::CollectTree as _;
 use raft::eraftpb;
 
 pub(crate) use change::{ConfChange, ConfChangeKind};
@@ -52,7 +53,7 @@ impl ConfHistory {
 pub(crate) fn is_valid(conf: &ConfState) -> bool {
     let sorted = |ids: &[ReplicaId]| ids.is_sorted_by(|a, b| a < b) && !ids.contains(&ReplicaId(0));
     let lists = [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next];
-    let voters: BTreeSet<_> = conf.voters.iter().chain(&conf.voters_outgoing).collect();
+    let voters: BTreeSet<&_> = conf.voters.iter().chain(&conf.voters_outgoing).collect_tree();
     !conf.auto_leave
         && !conf.voters.is_empty()
         && lists.into_iter().all(|ids| sorted(ids))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::TopicId;
+use hcube_core::tree::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 /// Partitions of any topics.
@@ -51,7 +52,7 @@ impl Assignor {
             Self::Uniform => uniform(consumers, counts),
             Self::Range => range(consumers, counts),
         };
-        assigned.into_iter().map(|(id, partitions)| (id.to_owned(), partitions)).collect()
+        assigned.into_iter().map(|(id, partitions)| (id.to_owned(), partitions)).collect_tree()
     }
 }
 
@@ -68,7 +69,7 @@ fn range<'c>(
     counts: &BTreeMap<TopicId, u16>,
 ) -> BTreeMap<&'c str, PartitionSet> {
     let mut assigned: BTreeMap<&str, PartitionSet> =
-        consumers.keys().map(|id| (*id, PartitionSet::new())).collect();
+        consumers.keys().map(|id| (*id, PartitionSet::new())).collect_tree();
     for (topic, count) in counts {
         let subscribers: Vec<&str> =
             consumers.iter().filter(|(_, one)| one.topics.contains_key(topic)).map(|(id, _)| *id).collect();

@@ -15,6 +15,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hcube_core::meta::Meta;
+use hcube_core::tree::CollectTree as _;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -153,7 +154,7 @@ impl ClassicGroup {
         // The members of a large group need several batches, of which the last ones can be missing.
         let is_complete = members.values().all(|member| member.generation == generation);
         let session = |member| ClassicSession { member, has_joined: true, last_seen: now };
-        let members = members.into_iter().map(|(id, member)| (id, session(member))).collect();
+        let members = members.into_iter().map(|(id, member)| (id, session(member))).collect_tree();
         let mut group =
             Self { phase: ClassicPhase::Stable, generation, protocol_type, protocol, leader, members };
         if !is_stable || !is_complete || group.members.is_empty() {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use hcube_core::access::Identity;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
+use hcube_core::tree::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use crate::assignor::{Assignor, PartitionSet, Subscriber};
@@ -251,11 +252,11 @@ impl ModernGroup {
             member.state.assignor.into_iter().for_each(|assignor| *votes.entry(assignor).or_default() += 1);
         }
         self.assignor = votes.into_iter().max_by_key(|(_, count)| *count).unwrap_or_default().0;
-        let counts = found.into_values().flatten().collect();
+        let counts = found.into_values().flatten().collect_tree();
         let consumers = self.members.iter().map(|(id, member)| {
             (id.as_str(), Subscriber { topics: &member.topics, partitions: &member.target })
         });
-        for (id, target) in self.assignor.assign(&consumers.collect(), &counts) {
+        for (id, target) in self.assignor.assign(&consumers.collect_tree(), &counts) {
             self.members.entry(id).and_modify(|member| member.target = target);
         }
         self.epoch = self.epoch.wrapping_add(1).max(1);

@@ -12,6 +12,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Meta;
 use hcube_core::record::Record;
+use hcube_core::tree::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::{ClassicMember, StoredGeneration};
@@ -262,7 +263,11 @@ impl StoredGroup {
     pub fn snapshot(&self) -> GroupEntry {
         let has_offsets = !failpoints::is_enabled(Failpoint::NoOffsetsInSnapshots);
         GroupEntry {
-            members: self.members.iter().map(|(id, member)| (id.clone(), Some(member.clone()))).collect(),
+            members: self
+                .members
+                .iter()
+                .map(|(id, member)| (id.clone(), Some(member.clone())))
+                .collect_tree(),
             generation: Some(self.generation),
             classic: self.classic.clone(),
             commits: if has_offsets { self.offsets(None) } else { Vec::new() },

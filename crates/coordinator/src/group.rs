@@ -8,6 +8,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Meta;
+use hcube_core::tree::CollectTree as _;
 
 use crate::assignor::PartitionSet;
 use crate::classic::{
@@ -410,10 +411,11 @@ impl CoordinatedGroup {
     /// The topics of these partitions that a member may be reading.
     fn subscribed(&self, context: &GroupContext<'_>, partitions: &PartitionSet) -> BTreeSet<TopicId> {
         let view = self.view(context.meta, &GroupId::default(), true);
-        let subscriptions: BTreeSet<_> = view.members.iter().map(|member| &member.subscription).collect();
+        let subscriptions: BTreeSet<&_> =
+            view.members.iter().map(|member| &member.subscription).collect_tree();
         let found =
             subscriptions.iter().flat_map(|topics| context.client.search(context.meta, topics).into_keys());
-        let found: BTreeSet<_> = found.collect();
+        let found: BTreeSet<_> = found.collect_tree();
         let is_unknown = !view.members.is_empty() && view.protocol_type != CONSUMERS;
         partitions
             .iter()
@@ -434,14 +436,14 @@ impl CoordinatedGroup {
 
     /// The changes of members that the log lacks.
     pub fn unsaved(&self) -> GroupEntry {
-        let mut ids: BTreeSet<&String> = self.stored.members.keys().collect();
+        let mut ids: BTreeSet<&String> = self.stored.members.keys().collect_tree();
         match &self.members {
             Members::Classic(group) => ids.extend(group.members.keys()),
             Members::Consumer(group) => ids.extend(group.members.keys()),
         }
         let members = ids.into_iter().map(|id| (id.clone(), self.member(id)));
         let members: BTreeMap<_, _> =
-            members.filter(|(id, member)| member.as_ref() != self.stored.members.get(id)).collect();
+            members.filter(|(id, member)| member.as_ref() != self.stored.members.get(id)).collect_tree();
         if members.is_empty() && self.is_generation_saved() {
             return GroupEntry::default();
         }

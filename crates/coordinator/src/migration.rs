@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::meta::Meta;
+use hcube_core::tree::CollectTree as _;
 
 use crate::assignor::PartitionSet;
 use crate::classic::{CONSUMERS, ClassicGroup, ClassicMember, Joined, OpaqueBytes, StoredGeneration, Synced};
@@ -34,7 +35,7 @@ pub(crate) fn upgrade(now: Duration, meta: &Meta, group: &ClassicGroup) -> Resul
         return Err(GroupError::CustomAssignor);
     }
     let members = group.members.iter().map(|(id, session)| (id.clone(), adopt(now, meta, &session.member)));
-    Ok(ModernGroup::restore(group.generation, members.collect()))
+    Ok(ModernGroup::restore(group.generation, members.collect_tree()))
 }
 
 /// A classic member that keeps its partitions. Without an assignment, it has those with which it has joined.
@@ -55,7 +56,7 @@ pub(crate) fn adopt(now: Duration, meta: &Meta, member: &ClassicMember) -> Consu
         ..StoredConsumer::default()
     };
     let mut adopted = ConsumerMember::restore(now, state);
-    adopted.assigned = assigned.iter().map(|partition| (*partition, member.generation.max(1))).collect();
+    adopted.assigned = assigned.iter().map(|partition| (*partition, member.generation.max(1))).collect_tree();
     adopted.revoking = &owned - &assigned;
     adopted.target = assigned;
     adopted

@@ -7,6 +7,7 @@ use hcube_core::access::{Identity, Verb};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::KAFKA_GROUPS;
+use hcube_core::tree::CollectTree as _;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,7 @@ impl GroupCaller {
         });
         let topics = named(meta, &subscription.names).chain(matching);
         let topics = topics.filter(|topic| self.may_read(meta, subscription.identity.as_ref(), topic));
-        topics.map(|topic| (topic.id, topic.partitions)).collect()
+        topics.map(|topic| (topic.id, topic.partitions)).collect_tree()
     }
 }
 

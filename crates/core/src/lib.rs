@@ -21,3 +21,5 @@ pub mod record;
 pub mod rng;
 pub mod text;
 pub mod topic;
+#[doc(hidden)]
+pub mod tree;

@@ -26,6 +26,7 @@ use crate::ids::{
 use crate::limits;
 use crate::placement::{Candidate, NodeStatus, PlanError, metadata_voters, plan};
 use crate::topic::{Name, Retention};
+use crate::tree::CollectTree as _;
 
 pub use annotations::Annotations;
 pub use balancing::{BalancingState, LoadKind, LoadMove, LoadStep};
@@ -233,7 +234,7 @@ pub fn genesis(
             };
             (node, member)
         })
-        .collect();
+        .collect_tree();
     let candidates: Vec<Candidate> = members.values().map(Member::candidate).collect();
     let assignments = plan(&candidates, slots, replication, &[])?;
     let mut next_replica = 1..;

@@ -94,7 +94,7 @@ impl BenchLoad {
                 partition,
                 begun,
             };
-            tasks.spawn(one.run());
+            one.spawn(&mut tasks);
         }
         let mut all = BenchResult::default();
         while let Some(ended) = tasks.join_next().await {
@@ -113,6 +113,11 @@ struct LoadClient {
 }
 
 impl LoadClient {
+    /// Not async, so that the task is compiled and optimized in this crate.
+    fn spawn(self, tasks: &mut JoinSet<anyhow::Result<BenchResult>>) {
+        tasks.spawn(self.run());
+    }
+
     async fn run(self) -> anyhow::Result<BenchResult> {
         let result = match self.load.kind {
             BenchKind::Publish => self.publish(1).await?,

@@ -21,6 +21,7 @@ use std::io;
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
 use hcube_core::ids::{ReplicaId, ShardId, TopicId};
+use hcube_core::tree::CollectTree as _;
 
 use crate::disk::{Disk, list_or_empty, remove_if_exists};
 
@@ -135,8 +136,10 @@ pub fn remove_sorted<D: Disk>(disk: &D, id: SortedFileId) -> io::Result<()> {
 /// Call it with the files of every recovered shard, and not if the log is damaged.
 pub fn list_orphans<D: Disk>(disk: &D, referenced: &BTreeSet<SortedFileId>) -> io::Result<Vec<SortedFileId>> {
     let names = list_or_empty(disk, DIR)?;
-    let files: BTreeSet<_> = names.iter().filter_map(|name| SortedFileId::from_file_name(name)).collect();
-    let indexes: BTreeSet<_> = names.iter().filter_map(|name| SortedFileId::from_index_name(name)).collect();
+    let files: BTreeSet<_> =
+        names.iter().filter_map(|name| SortedFileId::from_file_name(name)).collect_tree();
+    let indexes: BTreeSet<_> =
+        names.iter().filter_map(|name| SortedFileId::from_index_name(name)).collect_tree();
     let is_garbage = |name: &&String| {
         let has_no_index = |id| !indexes.contains(&id);
         name.ends_with(TEMPORARY) || SortedFileId::from_pin_name(name).is_some_and(has_no_index)

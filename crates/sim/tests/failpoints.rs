@@ -12,14 +12,22 @@ use hcube_sim::{Scenario, run, run_compacted, run_transactional};
 /// Number of seeds within which a bug must be found.
 const SEEDS: u64 = 300;
 
-/// The first seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
-fn find(bug: InjectedBug) -> Result<String, String> {
+/// A line for each bug, with a seed that has found it. `HCUBE_BLESS=1` updates the file.
+const KNOWN_SEEDS: &str = "tests/failpoints.txt";
+
+fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
+    let name = format!("{bug:?} ");
+    known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
+}
+
+/// A seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
+fn find(bug: InjectedBug, known: Option<u64>) -> Result<(u64, String), String> {
     let fails = |seed, enabled| fails(seed, enabled, bug);
-    let found = (0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
+    let found = known.into_iter().chain(0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
     let (seed, failure) = found.ok_or_else(|| format!("not found in {SEEDS} seeds"))?;
     match fails(seed, None) {
         Some(other) => Err(format!("seed {seed} fails without the bug: {other}")),
-        None => Ok(format!("seed {seed}, {failure}")),
+        None => Ok((seed, failure)),
     }
 }
 
@@ -54,6 +62,7 @@ fn what(failure: &(dyn std::any::Any + Send)) -> String {
 #[test]
 fn every_deliberate_bug_is_found() {
     let all = InjectedBug::all();
+    let known = std::fs::read_to_string(KNOWN_SEEDS).unwrap();
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Vec::new());
     // Failures are expected here, so their backtraces are suppressed.
@@ -63,7 +72,7 @@ fn every_deliberate_bug_is_found() {
         for _ in 0..std::thread::available_parallelism().map_or(2, usize::from) {
             scope.spawn(|| {
                 while let Some(bug) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let result = find(*bug);
+                    let result = find(*bug, known_seed(*bug, &known));
                     found.lock().expect("no search panics").push((*bug, result));
                 }
             });
@@ -71,10 +80,22 @@ fn every_deliberate_bug_is_found() {
     });
     set_hook(hook);
     let found = found.into_inner().expect("no search panics");
-    for bug in &all {
-        if let Some((_, Ok(text) | Err(text))) = found.iter().find(|(other, _)| other == bug) {
-            println!("  {bug:?}: {text}");
+    let mut seeds = String::new();
+    for (bug, result) in all.iter().filter_map(|bug| found.iter().find(|(other, _)| other == bug)) {
+        match result {
+            Ok((seed, failure)) => {
+                println!("  {bug:?}: seed {seed}, {failure}");
+                seeds += &format!("{bug:?} {seed}\n");
+            }
+            Err(reason) => println!("  {bug:?}: {reason}"),
         }
+    }
+    if std::env::var_os("HCUBE_BLESS").is_some() {
+        std::fs::write(KNOWN_SEEDS, seeds).unwrap();
+    } else if seeds != known {
+        println!(
+            "some bugs needed a search; to keep their seeds: HCUBE_BLESS=1 tests/run --stage failpoints"
+        );
     }
     let count = found.iter().filter(|(_, result)| result.is_ok()).count();
     println!("deliberate bugs found: {count} of {}", all.len());

@@ -11,6 +11,7 @@ use super::config::{Config, IssuerConfig};
 use super::fetch::fetch;
 use super::key_file;
 use super::keyring::{KeyRing, KeysByIssuer, PublishedKeys};
+use crate::blocking_task::spawn_blocking;
 use crate::metrics::AuthMetrics;
 
 /// The signing keys of all configured issuers.
@@ -136,5 +137,5 @@ impl KeyStore {
 }
 
 async fn save(path: PathBuf, keys: KeysByIssuer) -> std::io::Result<()> {
-    tokio::task::spawn_blocking(move || key_file::save(&path, &keys)).await?
+    spawn_blocking(move || key_file::save(&path, &keys)).await?
 }

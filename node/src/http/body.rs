@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use hcube_api::{Code, Problem};
 use http::header::EXPECT;
 use http::request::Parts;
@@ -371,7 +372,7 @@ impl Drop for Http2Body {
 
 /// Reads and drops the rest of a rejected body while the response is sent.
 fn discard(mut body: RequestBody) {
-    tokio::spawn(async move {
+    let task = async move {
         let deadline = Instant::now() + DISCARD_TIMEOUT;
         let mut discarded = 0;
         while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {
@@ -380,5 +381,6 @@ fn discard(mut body: RequestBody) {
                 break;
             }
         }
-    });
+    };
+    tokio::spawn(task.boxed());
 }

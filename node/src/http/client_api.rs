@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use hcube_api::access::{AccessDecision, AccessQuery};
 use hcube_api::cluster::Health;
 use hcube_api::oauth::{OauthRequest, OauthToken};
@@ -114,7 +115,7 @@ async fn respond(
     if operation.is_public() {
         // Limits of their own, because these responses need no token and must work under overload.
         let permit = if is_probe { None } else { Some(client.limits.public_request()?) };
-        let response = serve_public(service, operation).await?;
+        let response = serve_public(service, operation).boxed().await?;
         let guard = ResponseGuard::new(&client.state, None, permit, None);
         return Ok(response.map(|body| body.with_guard(guard)));
     }
@@ -176,6 +177,7 @@ async fn update_member_metrics(service: &Service, handle: &Handle) {
     service.node.metrics().update_members(member_states, states.figures(&plan), view.meta.losses.len());
 }
 
+/// Only the handlers of messages are not boxed. One function with all handlers would compile slowly.
 async fn dispatch(
     operation: Operation,
     context: RequestContext<'_>,
@@ -183,23 +185,25 @@ async fn dispatch(
 ) -> Result<Response, ServeError> {
     let (broker, plan_cache) = (&context.broker, &context.service.plan_cache);
     let response = match operation {
-        Operation::ListTopics => topics::list(broker, context.parts.uri.query().unwrap_or_default()).await,
+        Operation::ListTopics => {
+            topics::list(broker, context.parts.uri.query().unwrap_or_default()).boxed().await
+        }
         Operation::CreateTopic => {
             let body = context.json_body(body).await?;
             let span = tracing::debug_span!("create", topic = %context.name());
-            topics::create(broker, context.name(), &body.bytes).instrument(span).await
+            topics::create(broker, context.name(), &body.bytes).instrument(span).boxed().await
         }
-        Operation::DescribeTopic => topics::describe(broker, context.name()).await,
+        Operation::DescribeTopic => topics::describe(broker, context.name()).boxed().await,
         Operation::AlterTopic => {
             let body = context.json_body(body).await?;
-            topics::alter(broker, context.name(), &body.bytes).await
+            topics::alter(broker, context.name(), &body.bytes).boxed().await
         }
-        Operation::MeasureTopic => usage::topic_size(broker, context.name()).await,
+        Operation::MeasureTopic => usage::topic_size(broker, context.name()).boxed().await,
         Operation::PurgeTopic => {
             let body = context.json_body(body).await?;
-            topics::purge(broker, context.name(), &body.bytes).await
+            topics::purge(broker, context.name(), &body.bytes).boxed().await
         }
-        Operation::DeleteTopic => topics::delete(broker, context.name()).await,
+        Operation::DeleteTopic => topics::delete(broker, context.name()).boxed().await,
         Operation::Publish => {
             let span = tracing::debug_span!("publish", topic = %context.name());
             return publish::publish(&context, body).instrument(span).await;
@@ -210,14 +214,14 @@ async fn dispatch(
         }
         Operation::RegisterPublisher => {
             let body = context.json_body(body).await?;
-            publishers::register(broker, &body.bytes).await
+            publishers::register(broker, &body.bytes).boxed().await
         }
-        Operation::RemovePublisher => publishers::remove(broker, context.name()).await,
-        Operation::ListGroups => groups::list(broker, context.name()).await,
-        Operation::DescribeGroup => groups::describe(broker, &context.names).await,
-        Operation::DeleteGroup => groups::delete(broker, &context.names).await,
-        Operation::ListDeliveries => usage::deliveries(broker, &context.names).await,
-        Operation::ListDead => groups::list_dead(broker, &context.names).await,
+        Operation::RemovePublisher => publishers::remove(broker, context.name()).boxed().await,
+        Operation::ListGroups => groups::list(broker, context.name()).boxed().await,
+        Operation::DescribeGroup => groups::describe(broker, &context.names).boxed().await,
+        Operation::DeleteGroup => groups::delete(broker, &context.names).boxed().await,
+        Operation::ListDeliveries => usage::deliveries(broker, &context.names).boxed().await,
+        Operation::ListDead => groups::list_dead(broker, &context.names).boxed().await,
         Operation::PutGroup
         | Operation::PullGroup
         | Operation::AcknowledgeGroup
@@ -227,38 +231,42 @@ async fn dispatch(
             let body = context.json_body(body).await?;
             let (names, body) = (&context.names, &body.bytes);
             match operation {
-                Operation::PutGroup => groups::put(broker, names, body).await,
+                Operation::PutGroup => groups::put(broker, names, body).boxed().await,
                 Operation::PullGroup => groups::pull::pull(&context, body).await,
                 Operation::AcknowledgeGroup => groups::pull::acknowledge(&context, body).await,
-                Operation::ResetGroup => groups::reset(broker, names, body).await,
+                Operation::ResetGroup => groups::reset(broker, names, body).boxed().await,
                 Operation::RetryDead => {
                     groups::change_dead(broker, names, body, |first, end| GroupChange::Revive { first, end })
+                        .boxed()
                         .await
                 }
                 _ => {
                     groups::change_dead(broker, names, body, |first, end| GroupChange::Discard { first, end })
+                        .boxed()
                         .await
                 }
             }
         }
-        Operation::ListKafkaGroups => kafka_groups::list(&context).await,
-        Operation::PublishAtomically => return super::transactions::publish(&context, body).await,
-        Operation::ListTransactions => super::transactions::list(broker).await,
-        Operation::ListKeys => super::keys::list(&context).await,
-        Operation::GetKey => super::keys::get(&context).await,
-        Operation::DeleteKey => super::keys::delete(&context).await,
-        Operation::ListKafkaCommits => kafka_groups::list_commits(&context).await,
-        Operation::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).await,
+        Operation::ListKafkaGroups => kafka_groups::list(&context).boxed().await,
+        Operation::PublishAtomically => return super::transactions::publish(&context, body).boxed().await,
+        Operation::ListTransactions => super::transactions::list(broker).boxed().await,
+        Operation::ListKeys => super::keys::list(&context).boxed().await,
+        Operation::GetKey => super::keys::get(&context).boxed().await,
+        Operation::DeleteKey => super::keys::delete(&context).boxed().await,
+        Operation::ListKafkaCommits => kafka_groups::list_commits(&context).boxed().await,
+        Operation::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).boxed().await,
         Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup => {
-            return kafka_groups::serve(&context, operation, body).await;
+            return kafka_groups::serve(&context, operation, body).boxed().await;
         }
         Operation::DescribeCluster => {
-            cluster::describe(context.service, broker, context.parts.uri.query()).await
+            cluster::describe(context.service, broker, context.parts.uri.query()).boxed().await
         }
-        Operation::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).await)),
-        Operation::ListDisks => Ok(usage::disks(broker).await),
-        Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).await,
-        Operation::FindRoute => cluster::route(broker, context.name(), context.parts.uri.query()).await,
+        Operation::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).boxed().await)),
+        Operation::ListDisks => Ok(usage::disks(broker).boxed().await),
+        Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).boxed().await,
+        Operation::FindRoute => {
+            cluster::route(broker, context.name(), context.parts.uri.query()).boxed().await
+        }
         Operation::ListConnections => Ok(peer::connections(&context)),
         Operation::DescribeSettings => peer::settings(&context),
         Operation::CheckAccess => check_access(broker, context.parts.uri.query()),

@@ -9,6 +9,7 @@ use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use tokio::sync::Semaphore;
 
+use crate::blocking_task::spawn_blocking;
 use crate::service::memory::Reservation;
 
 /// The supported encodings, as in the header `Accept-Encoding`.
@@ -83,7 +84,7 @@ pub(super) async fn decode(
     }
     let permit = DECODERS.acquire().await;
     // Even a small body may take long.
-    let decoded = tokio::task::spawn_blocking(move || {
+    let decoded = spawn_blocking(move || {
         let _permit = permit;
         let decoded = decode_all(&body, &encodings, limit, &mut |bytes| memory.grow(bytes));
         decoded.map(|decoded| (decoded, memory))

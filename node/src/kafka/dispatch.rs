@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterConfigsRequestData, ApiKey,
     ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData, CreateAclsRequestData,
@@ -29,11 +30,12 @@ impl KafkaRequest {
     /// If the request is malformed.
     pub async fn serve(&mut self, context: KafkaContext) -> kacrab_protocol::Result<Bytes> {
         /// Reads the request, calls the function and encodes its result. A field in braces has the group of the request.
+        /// Without the boxes, all handlers would become one function, which compiles slowly.
         macro_rules! serve {
             ($request:ident $({ $group:ident })?, $serve:expr $(, $version:expr)?) => {{
                 let request = $request::read(&mut self.body, self.version)?;
                 $(self.outcome.group = request.$group.clone();)?
-                let response = $serve(context, request $(, $version)?).await;
+                let response = $serve(context, request $(, $version)?).boxed().await;
                 self.respond(response)
             }};
         }
@@ -43,7 +45,7 @@ impl KafkaRequest {
                 let request = MetadataRequestData::read(&mut self.body, self.version)?;
                 let all = self.version == 0 && request.topics.as_ref().is_some_and(Vec::is_empty);
                 let request = if all { request.with_topics(None) } else { request };
-                let response = cluster::metadata(context, request).await;
+                let response = cluster::metadata(context, request).boxed().await;
                 self.respond(response)
             }
             ApiKey::CreateTopics => serve!(CreateTopicsRequestData, topics::create),

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Meta;
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
@@ -55,7 +56,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         });
         for (node, address) in peers {
             dialers.entry(node).or_insert_with(|| {
-                tasks.spawn(dial(Arc::clone(&shared), member.meta.clone(), node, address))
+                tasks.spawn(dial(Arc::clone(&shared), member.meta.clone(), node, address).boxed())
             });
         }
         while tasks.try_join_next().is_some() {}

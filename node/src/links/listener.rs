@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -29,7 +30,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
                 // A listener for both versions of IP reports IPv4 addresses in IPv6 notation.
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());
                 let evicted = handshakes.begin(address.ip());
-                connections.spawn(serve(Arc::clone(&shared), stream, address, evicted));
+                connections.spawn(serve(Arc::clone(&shared), stream, address, evicted).boxed());
             }
             Err(error) => {
                 // Probably out of file descriptors. An immediate retry would only spin.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -48,7 +49,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 for target in resolve(address).await {
                     let is_new = busy.lock().unwrap_or_else(PoisonError::into_inner).insert(target);
                     if is_new {
-                        attempts.spawn(attempt(Arc::clone(&shared), Arc::clone(&busy), target));
+                        attempts.spawn(attempt(Arc::clone(&shared), Arc::clone(&busy), target).boxed());
                     }
                 }
             }

@@ -111,7 +111,7 @@ impl Listener {
             let client = ClientConnection { state, limits, senders, remote };
             let (router, phases) = (router.clone(), self.phases.clone());
             let (app, port) = (Arc::clone(&self.app), self.port);
-            connections.spawn(async move {
+            let task = async move {
                 let permit = match free {
                     Some(permit) => permit,
                     None => permit.await,
@@ -121,16 +121,18 @@ impl Listener {
                     app.service.node.metrics().http.aborted(port);
                 }
                 drop((permit, gauge));
-            });
+            };
+            connections.spawn(task.boxed());
         } else if let Ok(permit) = Arc::clone(&self.limits.refusals).try_acquire_owned() {
             self.app.service.node.metrics().http.refused(self.port);
             let has_tls = self.app.tls.is_some();
-            connections.spawn(async move {
+            let task = async move {
                 if !has_tls {
                     refuse(stream).await;
                 }
                 drop(permit);
-            });
+            };
+            connections.spawn(task.boxed());
         }
     }
 

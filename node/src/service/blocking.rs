@@ -3,8 +3,11 @@
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
+use futures_util::FutureExt as _;
 use hcube_api::{Code, Problem};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::blocking_task::spawn_blocking;
 
 /// Input of at least this size is processed on a blocking thread.
 const BLOCKING_BYTES: usize = 256 << 10;
@@ -43,16 +46,19 @@ where
     F: FnOnce() -> Result<T, Problem> + Send + 'static,
 {
     // A task, because a request whose client reads nothing is not continued, and would keep its permit.
-    let task = tokio::spawn(async move {
+    let (sender, ended) = oneshot::channel();
+    let task = async move {
         let permit = permits.acquire().await;
         let run = move || {
             let _permit = permit;
             run()
         };
-        tokio::task::spawn_blocking(run).await
-    });
-    task.await.and_then(|result| result).unwrap_or_else(|error| {
-        tracing::error!(%error, "a blocking task failed");
-        Err(Problem::new(Code::Internal, "processing the request failed"))
-    })
+        let result = spawn_blocking(run).await;
+        let _ = sender.send(result.inspect_err(|error| tracing::error!(%error, "a blocking task failed")));
+    };
+    tokio::spawn(task.boxed());
+    match ended.await {
+        Ok(Ok(result)) => result,
+        _ => Err(Problem::new(Code::Internal, "processing the request failed")),
+    }
 }

@@ -158,12 +158,13 @@ impl KafkaReads {
         let begin = || PendingRead { read: shared_read(reader, key, bytes), _ahead: Some(permit) };
         let read = self.pending().entry(key).or_insert_with(begin).read.clone();
         let guard = PendingGuard(self.clone(), key);
-        tokio::spawn(async move {
+        let task = async move {
             if read.await.is_ok() {
                 sleep(TTL).await;
             }
             drop(guard);
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 
     fn pending(&self) -> MutexGuard<'_, BTreeMap<SourceOffset, PendingRead>> {

@@ -11,7 +11,8 @@ use hcube_core::meta::Meta;
 use hcube_core::meta::rebalancer::{self, PlacementPreview, RebalanceProgress, TargetPlacement};
 use hcube_core::placement::{Assignment, PlanError};
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::task::spawn_blocking;
+
+use crate::blocking_task::spawn_blocking;
 
 /// Milliseconds after which a client may retry when the planner is busy.
 const BUSY_RETRY_MS: u64 = 1_000;

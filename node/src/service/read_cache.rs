@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
 use super::feed::{FeedSource, SharedChunk};
@@ -82,7 +83,7 @@ impl<S: Copy + Ord + Send + 'static, C: CachedChunk> ReadCache<S, C> {
             return;
         }
         if entries.queue.is_empty() {
-            tokio::spawn(self.clone().expire());
+            tokio::spawn(self.clone().expire().boxed());
         }
         let bytes = chunk.bytes();
         entries.chunks.insert(key, Arc::clone(chunk));

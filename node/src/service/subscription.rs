@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use hcube_api::messages::Start;
@@ -223,7 +224,7 @@ impl PartitionPoll {
             let reader = TopicReader { skips_deleted: true, ..self.reader.clone() };
             let cache = self.service.read_cache.clone();
             let permits = (Arc::clone(&self.service.feeds.waits), Arc::clone(&self.service.feeds.reads));
-            tokio::spawn(run_feed(reader, source, feed, cache, permits)).abort_handle()
+            tokio::spawn(run_feed(reader, source, feed, cache, permits).boxed()).abort_handle()
         })
     }
 

@@ -14,6 +14,7 @@ use hcube_core::meta::settings::{
 };
 use hcube_core::meta::{Annotations, Meta, StoredSettings, TypedSettings};
 use hcube_core::topic::{Name, Retention};
+use hcube_core::tree::CollectTree as _;
 
 use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas};
 
@@ -304,7 +305,7 @@ impl TopicSettings {
             return Err(invalid(name, format!("{name} has a single value; set or delete it")));
         };
         let current = self.0.get(name).map_or(default, String::as_str);
-        let removed: BTreeSet<&str> = items(removed).collect();
+        let removed: BTreeSet<&str> = items(removed).collect_tree();
         let kept = items(current).chain(items(added)).filter(|item| !removed.contains(item));
         self.set(name, Some(&kept.collect::<Vec<_>>().join(",")))
     }

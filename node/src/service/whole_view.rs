@@ -10,6 +10,7 @@ use hcube_broker::Status;
 use hcube_broker::request::SlotStatus;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::tree::CollectTree as _;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -81,7 +82,7 @@ fn arriving<'r>(own: &ClusterView, reports: &'r Reports) -> BTreeMap<ShardId, Ve
         let (node, slots) = (*node, slots.iter().filter(|slot| slot.in_configuration));
         slots.map(move |slot| (ShardId::from(slot.slot), node))
     };
-    let arrived: BTreeSet<(ShardId, NodeId)> = reports.iter().flat_map(of_node).collect();
+    let arrived: BTreeSet<(ShardId, NodeId)> = reports.iter().flat_map(of_node).collect_tree();
     let moving = own.slots().filter(|(_, placement)| !placement.settled);
     let of_slots = moving.map(|(shard, placement)| {
         let nodes = placement.replicas().map(|replica| replica.node);

@@ -7,6 +7,9 @@ use super::{assert_none, output_of, text_of};
 /// Features that only tests may have.
 const TEST_FEATURES: &[&str] = &["failpoints", "faulty", "test-util"];
 
+/// Crates with a feature that tests need and that does not belong into the programs.
+const CHANGED_BY_TESTS: &[&str] = &["hcube-log", "kube", "kube-core", "reqwest", "tokio"];
+
 /// The options with which `tests/build.sh` selects the packages of the programs.
 fn shipped() -> String {
     let script = text_of("tests/build.sh").expect("the script is UTF-8");
@@ -41,13 +44,10 @@ fn compiled_again(first: &str, second: &str) -> Vec<String> {
 /// The packages whose optimization level a profile sets, with that level.
 fn levels(profile: &str) -> Vec<(String, String)> {
     let manifest = text_of("Cargo.toml").expect("the manifest is UTF-8");
-    let level = |section: &str| {
-        let (package, settings) =
-            section.strip_prefix(&format!("profile.{profile}.package."))?.split_once(']')?;
-        let level = settings.lines().find_map(|line| line.strip_prefix("opt-level = "))?;
-        Some((package.to_owned(), level.to_owned()))
-    };
-    manifest.split("\n[").filter_map(level).collect()
+    let heading = format!("profile.{profile}.package]");
+    let section = manifest.split("\n[").find_map(|section| section.strip_prefix(&heading));
+    let levels = section.unwrap_or_default().lines().filter_map(|line| line.split_once(".opt-level = "));
+    levels.map(|(package, level)| (package.to_owned(), level.to_owned())).collect()
 }
 
 #[test]
@@ -79,13 +79,8 @@ fn images_reuse_the_dependencies_of_cargo_install() {
 }
 
 #[test]
-fn tests_reuse_the_dependencies_of_cargo_demo() {
-    let mut offenders = compiled_again("--edges=no-dev --workspace --no-default-features", "--workspace");
-    // The features come from the whole workspace, but only the dependencies of the command are compiled.
-    let mut compiled = crates("--edges=no-dev --package=hcube-cli --no-default-features");
-    compiled.retain(|(name, ..)| name != "hcube-cli");
-    offenders.retain(|line| {
-        compiled.iter().any(|(name, version, _)| line.starts_with(&format!("{name} {version}:")))
-    });
-    assert_none("add the missing features to tests/features/Cargo.toml", &offenders);
+fn tests_reuse_the_dependencies_of_the_demo() {
+    let mut offenders = compiled_again("--edges=no-dev --package=hcube-cli", "--workspace");
+    offenders.retain(|line| !CHANGED_BY_TESTS.iter().any(|name| line.starts_with(&format!("{name} "))));
+    assert_none("add the missing features to cli/Cargo.toml", &offenders);
 }

@@ -4,6 +4,7 @@ use hcube_consensus::{Committed, CommittedEntry, EntryKind, Restored, Role};
 use hcube_core::ids::ShardId;
 use hcube_core::meta::command::{CommandError, Effect};
 use hcube_core::meta::{Meta, MetaCommand};
+use hcube_core::tree::CollectTree as _;
 
 use super::calls::CallState;
 use super::{Peer, PendingCommit};
@@ -184,7 +185,7 @@ impl Peer {
         let replica = self.slots.get_mut(&shard).expect("only shards with a state restore snapshots");
         replica.slot =
             SlotStateMachine::decode(&restored.data.state).expect("the leader sent a valid slot state");
-        let files = restored.data.files.into_iter().map(|file| (file.id, file)).collect();
+        let files = restored.data.files.into_iter().map(|file| (file.id, file)).collect_tree();
         let before = std::mem::replace(&mut replica.files, files);
         let dead = before.into_keys().filter(|id| !replica.files.contains_key(id)).collect();
         replica.state_bytes = restored.data.state.len();

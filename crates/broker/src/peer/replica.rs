@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hcube_core::ids::ReplicaId;
+use hcube_core::tree::CollectTree as _;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use super::freshness::Freshness;
@@ -75,7 +76,7 @@ impl SlotReplica {
         Self {
             replica,
             slot,
-            files: files.iter().map(|file| (file.id, *file)).collect(),
+            files: files.iter().map(|file| (file.id, *file)).collect_tree(),
             leadership: Leadership::default(),
             proposals: Proposals::default(),
             state_id,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use hcube_core::ids::{ReplicaId, ShardId};
+use hcube_core::tree::CollectTree as _;
 
 use super::Peer;
 
@@ -33,7 +34,7 @@ impl DiskLag {
         let longer = |(replica, _): &(ReplicaId, u64)| {
             (*replica, self.lag_ticks.get(replica).map_or(1, |ticks| ticks.saturating_add(1)))
         };
-        self.lag_ticks = behind.map(longer).collect();
+        self.lag_ticks = behind.map(longer).collect_tree();
         for (replica, ticks) in &self.lag_ticks {
             if *replica != own && *ticks >= FOLLOWER_LAG_TICKS_MAX {
                 self.slow.insert(*replica, tick);

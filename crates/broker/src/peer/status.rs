@@ -7,6 +7,7 @@ use hcube_consensus::Indexes;
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId, Vertex};
 use hcube_core::meta::{Meta, Placement};
+use hcube_core::tree::CollectTree as _;
 
 use super::Peer;
 use super::replica::SlotReplica;
@@ -100,7 +101,7 @@ impl Peer {
                     ShardStatus { term, leader, indexes, lagging, is_fresh, fresh_followers, retention_ms },
                 ))
             })
-            .collect();
+            .collect_tree();
         Status {
             node: self.node,
             vertex: self.vertex,
@@ -150,7 +151,7 @@ impl Peer {
             let learners = placement.learners.iter().filter(|learner| !conf.learners.contains(&learner.id));
             Some((shard, voters.chain(learners).map(|replica| replica.node).collect()))
         };
-        moving.filter_map(of_shard).collect()
+        moving.filter_map(of_shard).collect_tree()
     }
 
     /// Status of the local slot replicas, ordered by slot.

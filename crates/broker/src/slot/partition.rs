@@ -6,6 +6,7 @@ use std::ops::Range;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ConsumerGroupId, ProducerId};
 use hcube_core::record::{Batch, greatest_timestamp_ms};
+use hcube_core::tree::CollectTree as _;
 use hcube_log::SortedFileId;
 use serde::{Deserialize, Serialize};
 
@@ -224,7 +225,7 @@ impl PartitionState {
     /// Removes the producers without an open transaction whose last batch is older than this timestamp.
     pub(super) fn expire_producers(&mut self, timestamp_ms: u64) {
         let open = self.open_transactions().iter().filter_map(|open| Some(open.records?.producer));
-        let open = open.collect();
+        let open = open.collect_tree();
         self.producers.expire(timestamp_ms, &open);
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use hcube_api::cursor::Cursor;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_core::topic::Name;
 use tokio::sync::mpsc;
@@ -108,9 +109,15 @@ impl ConsumerBuilder {
     /// # Errors
     /// `unknown-topic`, `unknown-partition`, `invalid-cursor`, `offset-out-of-range`; see [`Error`].
     pub async fn build(self) -> Result<Consumer, Error> {
-        let Self { client, topic, partition, start, transport, follow, mut query } = self;
-        let cursor = client.resolve_start(&topic, partition, start.unwrap_or(Start::Earliest)).await?;
-        client.know_members().await;
+        let start = self.start.clone().unwrap_or(Start::Earliest);
+        let cursor = self.client.resolve_start(&self.topic, self.partition, start).await?;
+        self.client.know_members().await;
+        Ok(self.spawn(cursor))
+    }
+
+    /// Not async, so that the task is compiled once, in this crate.
+    fn spawn(self, cursor: Cursor) -> Consumer {
+        let Self { client, topic, partition, transport, follow, mut query, .. } = self;
         let (sender, chunks) = mpsc::channel(CHUNKS_BUFFERED);
         let position = ConsumerPosition::new(cursor.clone());
         query.partition = partition;
@@ -125,13 +132,6 @@ impl ConsumerBuilder {
             query.wait_ms = if follow { query.wait_ms } else { 0 };
             tokio::spawn(poll::run(client, topic, query, position, sender))
         };
-        Ok(Consumer {
-            chunks,
-            task,
-            messages: VecDeque::new(),
-            received: cursor.clone(),
-            cursor,
-            error: None,
-        })
+        Consumer { chunks, task, messages: VecDeque::new(), received: cursor.clone(), cursor, error: None }
     }
 }

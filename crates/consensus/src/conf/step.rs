@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use hcube_core::conf::ConfState;
 use hcube_core::ids::ReplicaId;
+use hcube_core::tree::CollectTree as _;
 use raft::eraftpb::ConfChangeType;
 
 use super::change::{ConfChange, ConfChangeKind};
@@ -50,10 +51,10 @@ impl ConfStep {
 }
 
 fn joint_change(conf: &ConfState, voters: &[ReplicaId], demote: &[ReplicaId]) -> Option<ConfChangeKind> {
-    let incoming: BTreeSet<_> = voters.iter().copied().collect();
-    let outgoing: BTreeSet<_> = conf.voters.iter().copied().collect();
-    let demoted: BTreeSet<_> = demote.iter().copied().collect();
-    let removed: BTreeSet<_> = outgoing.difference(&incoming).copied().collect();
+    let incoming: BTreeSet<_> = voters.iter().copied().collect_tree();
+    let outgoing: BTreeSet<_> = conf.voters.iter().copied().collect_tree();
+    let demoted: BTreeSet<_> = demote.iter().copied().collect_tree();
+    let removed: BTreeSet<_> = outgoing.difference(&incoming).copied().collect_tree();
     let has_duplicates = incoming.len() != voters.len() || demoted.len() != demote.len();
     // A replica that has not caught up yet could block all commits.
     let unknown = incoming.iter().any(|replica| !conf.contains(*replica));

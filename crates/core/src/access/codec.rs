@@ -9,6 +9,7 @@ use super::{
     Verb, check_namespace,
 };
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::tree::CollectTree as _;
 
 impl Access {
     /// Appends the encoded rules.
@@ -34,8 +35,8 @@ impl Access {
             namespaces,
             grants,
             quotas,
-            tokens: tokens.into_iter().collect(),
-            blocked: blocked.into_iter().collect(),
+            tokens: tokens.into_iter().collect_tree(),
+            blocked: blocked.into_iter().collect_tree(),
         })
     }
 
@@ -150,8 +151,8 @@ type Policy = (AdmittedNamespaces, BTreeMap<GrantName, Grant>, Quotas);
 
 fn read_policy(reader: &mut Reader) -> Result<Policy, DecodeError> {
     let names = reader.option("namespaces", |reader| reader.list("namespaces", read_namespace))?;
-    let namespaces =
-        names.map_or(AdmittedNamespaces::All, |names| AdmittedNamespaces::Names(names.into_iter().collect()));
+    let namespaces = names
+        .map_or(AdmittedNamespaces::All, |names| AdmittedNamespaces::Names(names.into_iter().collect_tree()));
     let grants = reader.list("grants", |reader| {
         let name = read_text(reader, "grant")?;
         let (verbs, topics) = read_rights(reader)?;
@@ -160,8 +161,8 @@ fn read_policy(reader: &mut Reader) -> Result<Policy, DecodeError> {
     })?;
     let default = read_quota(reader)?;
     let tenants = reader.list("quotas", |reader| Ok((reader.text("tenant")?, read_quota(reader)?)))?;
-    let quotas = Quotas { default, tenants: tenants.into_iter().collect() };
-    Ok((namespaces, grants.into_iter().collect(), quotas))
+    let quotas = Quotas { default, tenants: tenants.into_iter().collect_tree() };
+    Ok((namespaces, grants.into_iter().collect_tree(), quotas))
 }
 
 fn write_quota(out: &mut Vec<u8>, quota: &Quota) {
@@ -203,6 +204,7 @@ fn read_rights(reader: &mut Reader) -> Result<(BTreeSet<Verb>, Vec<TopicPattern>
     if bits >> Verb::ALL.len() != 0 {
         return Err(DecodeError::Unknown { what: "verbs", value: bits.into() });
     }
-    let verbs = (0..).zip(Verb::ALL).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, verb)| verb).collect();
+    let verbs =
+        (0..).zip(Verb::ALL).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, verb)| verb).collect_tree();
     Ok((verbs, reader.list("topic patterns", |reader| read_text(reader, "topic pattern"))?))
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Cube;
 use crate::ids::Vertex;
+use crate::tree::CollectTree as _;
 
 /// The zones of a hypercube. Peers without a zone count as one more zone.
 ///
@@ -23,7 +24,7 @@ pub struct Zones {
 impl Zones {
     /// Groups the vertices by the names of their zones.
     pub fn new<'a>(cube: Cube, names: impl IntoIterator<Item = (Vertex, &'a str)>) -> Self {
-        let names: BTreeMap<Vertex, &str> = names.into_iter().collect();
+        let names: BTreeMap<Vertex, &str> = names.into_iter().collect_tree();
         let mut indexes = BTreeMap::new();
         let mut zones = Self { cube, places: Vec::new(), members: Vec::new() };
         for vertex in cube.vertices() {

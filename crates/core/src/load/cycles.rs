@@ -1,5 +1,6 @@
 //! Finds cycles of moves: a heavy slot leaves a host, and a light one comes back to it, each along a path of hosts.
 
+use crate::tree::CollectTree as _;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -28,7 +29,7 @@ pub(super) fn through(host: usize, hosts: usize, edges: &[Edge], weights: &[u64]
             paths(host, hosts, edges, |slot| weights[slot].abs_diff(weight)).into_iter().zip(&back)
         {
             let cycle: Vec<Edge> = away.iter().rev().copied().chain(back.iter().map(reverse)).collect();
-            let slots: BTreeSet<usize> = cycle.iter().map(|edge| edge.slot).collect();
+            let slots: BTreeSet<usize> = cycle.iter().map(|edge| edge.slot).collect_tree();
             if !away.is_empty() && !back.is_empty() && slots.len() == cycle.len() {
                 cycles.push(cycle);
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::cycles::Edge;
 use super::report::LoadReport;
+use crate::tree::CollectTree as _;
 
 /// The level of a host that uses all of its capacity.
 const FULL: u64 = 1_000;
@@ -132,7 +133,7 @@ impl<'s> Levels<'s> {
 
     /// The levels of the hosts in a cycle, before and after it.
     fn changes(&self, cycle: &[Edge]) -> impl Iterator<Item = (u64, u64)> {
-        let hosts: BTreeSet<usize> = cycle.iter().map(|edge| edge.from).collect();
+        let hosts: BTreeSet<usize> = cycle.iter().map(|edge| edge.from).collect_tree();
         hosts.into_iter().map(move |host| (self.level(host), self.level_after(host, cycle)))
     }
 

@@ -6,6 +6,7 @@ use super::Meta;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::ids::TopicId;
+use crate::tree::CollectTree as _;
 
 /// Values by name.
 pub type Annotations = BTreeMap<String, String>;
@@ -61,7 +62,7 @@ pub(super) fn write_annotations(out: &mut Vec<u8>, annotations: &Annotations) {
 
 pub(super) fn read_annotations(reader: &mut Reader) -> Result<Annotations, DecodeError> {
     let pairs = reader.list("annotations", |reader| Ok((reader.text("name")?, reader.text("value")?)))?;
-    Ok(pairs.into_iter().collect())
+    Ok(pairs.into_iter().collect_tree())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::conf::ConfState;
 use crate::ids::{NodeId, ReplicaId};
+use crate::tree::CollectTree as _;
 
 /// A replica of a shard and its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +87,7 @@ impl Placement {
     /// The nodes of all replicas that may exist.
     #[must_use]
     pub fn nodes(&self) -> BTreeMap<ReplicaId, NodeId> {
-        self.all().map(|replica| (replica.id, replica.node)).collect()
+        self.all().map(|replica| (replica.id, replica.node)).collect_tree()
     }
 
     /// Marks the placement as not settled before its replicas change.

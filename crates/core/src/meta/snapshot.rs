@@ -12,6 +12,7 @@ use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, TopicId, Vertex};
 use crate::placement::NodeStatus;
+use crate::tree::CollectTree as _;
 
 /// Version of the format.
 const FORMAT: u8 = 5;
@@ -126,7 +127,7 @@ impl Meta {
         let retired = reader.list("retired disks", |reader| {
             Ok((Incarnation(reader.u128("incarnation")?), NodeId(reader.u64("node")?)))
         })?;
-        self.retired = retired.into_iter().collect();
+        self.retired = retired.into_iter().collect_tree();
         self.paused = reader.flag("paused")?;
         self.losses = reader.list("losses", |reader| {
             Ok(Loss {
@@ -138,7 +139,7 @@ impl Meta {
         let read_replicas = reader.list("read replicas", |reader| {
             Ok((TopicId(reader.u128("topic")?), reader.u8("read replicas")?))
         })?;
-        self.read_replicas = read_replicas.into_iter().collect();
+        self.read_replicas = read_replicas.into_iter().collect_tree();
         Ok(())
     }
 }
@@ -159,7 +160,7 @@ fn write_member(out: &mut Vec<u8>, member: &Member) {
 
 fn read_members(reader: &mut Reader) -> Result<BTreeMap<NodeId, Member>, DecodeError> {
     let members = reader.list("members", read_member)?;
-    Ok(members.into_iter().map(|member| (member.node, member)).collect())
+    Ok(members.into_iter().map(|member| (member.node, member)).collect_tree())
 }
 
 fn read_member(reader: &mut Reader) -> Result<Member, DecodeError> {

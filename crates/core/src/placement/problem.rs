@@ -7,6 +7,7 @@ use super::{Assignment, Candidate, NodeStatus, PlanError, effective_replication}
 use crate::cube::Cube;
 use crate::ids::{NodeId, Slot, Vertex};
 use crate::limits;
+use crate::tree::CollectTree as _;
 
 /// An active node, which can receive replicas.
 #[derive(Debug)]
@@ -50,7 +51,7 @@ impl PlacementProblem {
         hosts.iter().for_each(|host| zone_sizes[host.zone] += 1);
 
         let number: BTreeMap<NodeId, usize> =
-            hosts.iter().enumerate().map(|(number, host)| (host.node, number)).collect();
+            hosts.iter().enumerate().map(|(number, host)| (host.node, number)).collect_tree();
         let inactive = inactive(candidates, &hosts);
         let cube = cube(candidates)?;
         let vertices = hosts.iter().map(|host| host.vertex.0).collect();
@@ -139,7 +140,7 @@ fn hosts(candidates: &[Candidate]) -> (Vec<Host>, usize) {
     let mut active: Vec<&Candidate> =
         candidates.iter().filter(|candidate| candidate.status == NodeStatus::Active).collect();
     active.sort_by_key(|candidate| candidate.vertex);
-    let mut zones: BTreeMap<&str, usize> = active.iter().map(|c| (c.zone.as_str(), 0)).collect();
+    let mut zones: BTreeMap<&str, usize> = active.iter().map(|c| (c.zone.as_str(), 0)).collect_tree();
     zones.values_mut().enumerate().for_each(|(number, zone)| *zone = number);
     let host = |c: &&Candidate| Host { node: c.node, vertex: c.vertex, zone: zones[c.zone.as_str()] };
     (active.iter().map(host).collect(), zones.len())

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Assignment, Candidate, NodeStatus};
 use crate::ids::{NodeId, Vertex};
+use crate::tree::CollectTree as _;
 
 /// Chooses the nodes of each slot's read replicas, in ascending order. A slot gets fewer than `wanted` if there are
 /// not enough active nodes.
@@ -24,7 +25,7 @@ pub fn place_read_replicas(
         .map(|candidate| Host { node: candidate.node, vertex: candidate.vertex, load: 0 })
         .collect();
     hosts.sort_unstable_by_key(|host| host.vertex);
-    let number: BTreeMap<NodeId, usize> = hosts.iter().map(|host| host.node).zip(0..).collect();
+    let number: BTreeMap<NodeId, usize> = hosts.iter().map(|host| host.node).zip(0..).collect_tree();
     let numbers = |nodes: &[NodeId]| nodes.iter().filter_map(|node| number.get(node).copied()).collect();
     // Hosts of the voters and of the read replicas, by slot.
     let mut taken: Vec<(Vec<usize>, Vec<usize>)> = (0..voters.len())

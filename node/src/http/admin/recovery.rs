@@ -14,6 +14,7 @@ use hcube_broker::request::SlotStatus;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::rebalancer::lacks_majority;
 use hcube_core::meta::{Change, Meta, Placement};
+use hcube_core::tree::CollectTree as _;
 use http::StatusCode;
 
 use super::members::AdminService;
@@ -46,7 +47,7 @@ impl AdminService<'_> {
         for (shard, placement) in stuck {
             changes.extend(recovery_of(&view.meta, shard, placement, &statuses)?);
         }
-        let shards: BTreeSet<ShardId> = changes.iter().map(|(shard, _)| *shard).collect();
+        let shards: BTreeSet<ShardId> = changes.iter().map(|(shard, _)| *shard).collect_tree();
         let recover = |(shard, change): (ShardId, Change)| async move {
             tracing::warn!(%shard, ?change, "unsafe recovery: the slot continues without its majority");
             self.change(change).await.map_err(explain_metadata)
@@ -111,7 +112,7 @@ fn check_lost(view: &ClusterView, lost: &BTreeSet<NodeId>) -> Result<(), Problem
 fn stuck_shards<'m>(meta: &'m Meta, lost: &BTreeSet<NodeId>) -> Vec<(ShardId, &'m Placement)> {
     let is_covered = |placement: &Placement| {
         let nodes = placement.all().map(|replica| replica.node);
-        let gone: BTreeSet<NodeId> = nodes.filter(|node| meta.is_lost(*node)).collect();
+        let gone: BTreeSet<NodeId> = nodes.filter(|node| meta.is_lost(*node)).collect_tree();
         !gone.is_empty() && gone.is_subset(lost)
     };
     // A recovery that has started continues, unless its survivor was lost too.

@@ -9,6 +9,7 @@ use hcube_core::cube::Cube;
 use hcube_core::ids::{NodeId, Slot, Vertex};
 use hcube_core::meta::rebalancer::{PlacementPreview, moved_slots};
 use hcube_core::placement::Move;
+use hcube_core::tree::CollectTree as _;
 use http::StatusCode;
 
 use crate::http::body::Response;
@@ -56,7 +57,7 @@ fn planned_cube(view: &ClusterView, query: PlanQuery) -> Result<Cube, Problem> {
 async fn slot_bytes(broker: &BrokerClient, view: &ClusterView, slots: &[Slot]) -> BTreeMap<Slot, u64> {
     let placements = slots.iter().filter_map(|slot| view.meta.placement_of((*slot).into()));
     let nodes = placements.flat_map(|placement| placement.voting_nodes());
-    let nodes: BTreeSet<NodeId> = nodes.filter(|node| view.meta.members.contains_key(node)).collect();
+    let nodes: BTreeSet<NodeId> = nodes.filter(|node| view.meta.members.contains_key(node)).collect_tree();
     let mut bytes = BTreeMap::<Slot, u64>::new();
     for held in broker.slot_statuses(nodes).await.into_values().flatten() {
         for status in held {
@@ -82,7 +83,8 @@ fn plan_body(
         (digits(planned.dimension()), digits(planned.dimension().max(current.dimension())));
     let label = |vertex: Vertex| Label::new(vertex, wide);
     let members = preview.members.iter().chain(view.meta.lost.values());
-    let vertices: BTreeMap<NodeId, Vertex> = members.map(|member| (member.node, member.vertex)).collect();
+    let vertices: BTreeMap<NodeId, Vertex> =
+        members.map(|member| (member.node, member.vertex)).collect_tree();
     let label_of = |node: &NodeId| vertices.get(node).map(|vertex| label(*vertex));
     let moves: Vec<PlannedMove> = preview
         .moves

@@ -120,12 +120,13 @@ impl LeasedMessages<'_> {
     fn release_from(&self, first: u64) {
         let LeasedRun { lease, end, .. } = self.run;
         let (client, partition) = (Arc::clone(self.client), self.partition);
-        tokio::spawn(async move {
+        let task = async move {
             let release = GroupChange::Settle { outcome: DeliveryOutcome::Release, lease, first, end };
             if let Err(problem) = client.consume(partition, vec![release], None).await {
                 tracing::debug!(%problem, "cannot release messages; another consumer gets them when the lease ends");
             }
-        });
+        };
+        tokio::spawn(task.boxed());
     }
 
     /// Keeps the messages leased for the consumer.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hcube_core::consumer_group::GroupSettings;
+use hcube_core::tree::CollectTree as _;
 
 use crate::command::{DeliveryOutcome, GroupChange};
 use crate::slot::progress::GroupProgress;
@@ -32,8 +33,10 @@ impl Timers {
         };
         let failed = progress.returned().iter().filter(|(_, returned)| returned.failures > 0);
         Self {
-            leases: progress.leased().iter().map(lease).collect(),
-            delays: failed.map(|(run, r)| (run.start, now_ms + settings.backoff_after(r.failures))).collect(),
+            leases: progress.leased().iter().map(lease).collect_tree(),
+            delays: failed
+                .map(|(run, r)| (run.start, now_ms + settings.backoff_after(r.failures)))
+                .collect_tree(),
             next_ms: now_ms,
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::ids::{NodeId, ShardId, Slot};
 use crate::meta::{LoadKind, LoadMove, LoadStep, Meta};
+use crate::tree::CollectTree as _;
 
 /// Number of moves that the metadata remembers.
 const MOVES_MAX: usize = 16;
@@ -11,7 +12,7 @@ const MOVES_MAX: usize = 16;
 impl Meta {
     /// Applies all steps of a move, or none. Returns whether it was possible.
     pub(super) fn move_by_load(&mut self, change: LoadMove) -> bool {
-        let slots: BTreeSet<Slot> = change.steps.iter().map(|step| step.slot).collect();
+        let slots: BTreeSet<Slot> = change.steps.iter().map(|step| step.slot).collect_tree();
         let placements: Option<Vec<_>> =
             change.steps.iter().map(|step| self.after_step(change.kind, *step)).collect();
         let Some(placements) = placements.filter(|all| all.len() == slots.len() && !self.balancing.is_off)

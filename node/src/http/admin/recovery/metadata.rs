@@ -10,6 +10,7 @@ use hcube_broker::recovery::{MetadataStatus, MetadataStatuses, RecoveryError, ch
 use hcube_broker::{Answer, Request, recovered_in_epoch};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Changed, Meta};
+use hcube_core::tree::CollectTree as _;
 use http::StatusCode;
 
 use crate::http::admin::members::AdminService;
@@ -20,7 +21,7 @@ use crate::service::error::unexpected_answer;
 impl AdminService<'_> {
     /// `POST /v1/unsafe-recover` with `metadata`.
     pub(super) async fn recover_metadata(&self, request: UnsafeRecover) -> Result<Response, Problem> {
-        let lost: BTreeSet<NodeId> = request.lost.iter().copied().collect();
+        let lost: BTreeSet<NodeId> = request.lost.iter().copied().collect_tree();
         let meta = self.broker.handle.meta();
         check_known(&meta, &lost)?;
         if self.is_recovered(&request.lost) {

@@ -1,0 +1,34 @@
+//! Tests of the HTTP ports, with up to five nodes in one process and real HTTP clients.
+
+mod access;
+mod availability;
+mod bodies;
+mod compaction;
+mod console;
+mod contract;
+mod deleted;
+mod endings;
+mod groups;
+mod kafka;
+mod kafka_connections;
+mod kafka_fetch;
+mod kafka_leaders;
+mod kafka_log;
+mod kafka_records;
+mod kafka_refusals;
+mod kafka_settings;
+mod limits;
+mod members;
+mod origins;
+mod peer;
+mod ports;
+mod publish_streams;
+mod refusals;
+mod scenarios;
+mod slow_clients;
+mod streams;
+mod tenants;
+mod tokens;
+mod transactions;
+mod usage;
+mod zones;

@@ -1,0 +1,30 @@
+//! Tests of hypercubes of real processes on this machine, and of the files that are shipped with them.
+
+#![allow(clippy::unwrap_used, reason = "clippy allows unwrap in tests, but not in their helpers")]
+
+mod authentication;
+mod bad_input;
+mod commands;
+mod compaction;
+mod consumer_groups;
+mod crashes;
+mod data_directories;
+mod everyday;
+mod examples;
+mod failover;
+mod full_disk;
+mod images;
+mod kafka_clients;
+mod manifests;
+mod membership;
+mod network_partitions;
+mod one_machine;
+mod paused_processes;
+mod readme;
+mod security;
+mod servers;
+mod small_container;
+mod tiers;
+mod transactions;
+mod unsafe_recovery;
+mod unsafe_recovery_metadata;
