@@ -1,4 +1,4 @@
-# All checks and tests, with the same command as on a developer's machine: tests/run.
+# The core of the tests, the parts that the changes reach, and a fifth of the rest: tests/run, as on a developer's machine.
 name: CI
 
 on:
@@ -16,31 +16,23 @@ concurrency:
 
 jobs:
   test:
-    name: ${{ matrix.name }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - {name: quick, arguments: --quick}
-          - {name: simulation, arguments: --stage deny --stage scripts --stage simulation --stage failpoints}
-          - {name: processes, arguments: --stage console --stage processes --stage verify --stage packages --stage demo}
-          - {name: kubernetes, arguments: --stage kubernetes}
+    timeout-minutes: 90
+    permissions:
+      contents: read
+      actions: read        # the commits that have passed
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0       # tests/packages installs from a clone of this one
-      # Builds and tools: see tests/build.sh.
-      - uses: actions/cache@v4
-        with:
-          path: |
-            ~/.cache/hcube/bin
-            ~/.cache/hcube/target
-            ~/.cargo/registry
-          key: ${{ matrix.name }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
-      # As root, because tests that create network namespaces and file systems are skipped otherwise.
-      - run: sudo --preserve-env env "PATH=$PATH" tests/run ${{ matrix.arguments }}
+          fetch-depth: 0       # to compare with earlier commits
+      - name: List the commits that have passed
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          mkdir -p ~/.cache/hcube
+          gh run list --workflow ci.yml --event push --status success --limit 100 --json headSha --jq '.[].headSha' \
+              >~/.cache/hcube/passed
+      - uses: ./.github/actions/tests
 
   book:
     runs-on: ubuntu-24.04

@@ -9,7 +9,11 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/complete.yml
+
   build:
+    needs: tests
     name: ${{ matrix.architecture }}
     strategy:
       matrix:
@@ -81,11 +85,13 @@ jobs:
               image=${REGISTRY,,}/$(basename "$file" .Dockerfile):${GITHUB_REF_NAME#v}
               docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
           done
-      - name: Package the chart, with the addresses of this release
+      - name: Package the chart and the manifest, with the addresses of this release
         run: |
           runbooks=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/runbooks.md
           sed -i -e "s|^  repository: |&${REGISTRY,,}/|" -e "s|^  tag: dev|  tag: ${GITHUB_REF_NAME#v}|" \
               -e "s|docs/runbooks.md|$runbooks|" charts/hcube/values.yaml
+          deploy/render
+          cp deploy/hcube.yaml release/
           helm package charts/hcube --version "${GITHUB_REF_NAME#v}" --destination release
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GITHUB_TOKEN"
           helm push release/hcube-*.tgz "oci://${REGISTRY,,}/charts"
