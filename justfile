@@ -12,9 +12,9 @@ build:
 package *OPTIONS:
     deploy/packages/build {{ OPTIONS }}
 
-# Runs all checks and tests, like CI.
-test:
-    tests/run
+# Runs the checks and tests of CI; `just test --all` runs everything.
+test *OPTIONS:
+    tests/run {{ OPTIONS }}
 
 # Runs the fast checks and tests.
 quick:
@@ -24,7 +24,7 @@ quick:
 changed:
     tests/run --changed
 
-# Runs some stages of tests/run; `tests/run --list` lists them.
+# Runs some stages of tests/run; `tests/run --all --list` lists them.
 stage +NAMES:
     tests/run {{ prepend("--stage ", NAMES) }}
 
@@ -40,9 +40,9 @@ lint:
 book:
     docs/build
 
-# Publishes a feed to eight peers and kills a leader.
+# Installs hcube, publishes a feed to eight peers and kills a leader.
 demo:
-    cargo demo
+    demo/run
 
 # Measures each API of a running hypercube; see `hcube bench --help`.
 bench *OPTIONS:
@@ -67,3 +67,4 @@ feed:
 # Deletes all builds.
 clean:
     cargo clean
+    bash -c 'source tests/build.sh && cargo clean'

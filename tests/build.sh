@@ -1,16 +1,13 @@
 # Sourced by the scripts that build hcube: they share one target directory and build the same programs with the same
 # features, so that each crate is compiled once for tests, images and benchmarks. Needs `set -euo pipefail` in its caller.
 #
-# CARGO_TARGET_DIR names that directory. Without it, it is `target` in a clone where cargo has built already, otherwise the one
-# that all clones share below HCUBE_CACHE (~/.cache/hcube).
+# CARGO_TARGET_DIR names that directory. Without it, all clones share one below HCUBE_CACHE (~/.cache/hcube).
 
 readonly cache="${HCUBE_CACHE:-$HOME/.cache/hcube}"
-default_target_dir=$cache/target
-if [[ -d target ]]; then
-    default_target_dir=target
-fi
-CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$default_target_dir}")
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR
+# The content and modification time of each file of the clone that has built there.
+readonly recorded_sources=$CARGO_TARGET_DIR/sources
 
 # In CI a Cargo.lock that does not match the manifests is an error; elsewhere cargo updates it.
 locked=()
@@ -18,18 +15,67 @@ if [[ -n ${CI:-} ]]; then
     locked=(--locked)
 fi
 
-# Cargo identifies a build by its path relative to the workspace and by modification times. It would therefore reuse the
-# builds of another clone in the same directory. Touching the sources makes them newer than those builds.
+# source_files: the files that a build can read, also in a copy without git.
+source_files() {
+    find . \( -name .git -o -name node_modules -o -path ./target -o -samefile "$CARGO_TARGET_DIR" \) -prune -o -type f -print0
+}
+
+owns_target_dir() {
+    [[ "$(cat "$CARGO_TARGET_DIR/built-from" 2>/dev/null)" == "$PWD" ]]
+}
+
+# record_sources: lets the next clone reuse the builds so far. The time of a file is read last, in case it changes meanwhile.
+record_sources() {
+    owns_target_dir || return 0
+    local new=$recorded_sources.$BASHPID
+    source_files | xargs -0 sha256sum >"$new.sums" 2>/dev/null &&
+        cut -c67- "$new.sums" | xargs -d '\n' stat -c %.9Y >"$new.times" &&
+        paste -d ' ' "$new.times" "$new.sums" >"$new" && mv "$new" "$recorded_sources"
+    rm -f "$new"{,.sums,.times}
+}
+
+# Cargo identifies a build by its path relative to the workspace and by modification times. It would therefore confuse the
+# builds of two clones. So files with the recorded content get the recorded time, and all others the current time.
 claim_target_dir() {
-    if [[ $CARGO_TARGET_DIR == "$PWD/target" ]]; then
+    mkdir -p "$CARGO_TARGET_DIR"
+    if owns_target_dir; then
         return
     fi
-    local owner="$CARGO_TARGET_DIR/built-from"
-    if [[ -d $CARGO_TARGET_DIR && "$(cat "$owner" 2>/dev/null)" != "$PWD" ]]; then
-        git ls-files -z --cached --others --exclude-standard '*.rs' '*Cargo.toml' | xargs -0 touch -c --
+    local time path
+    source_files | xargs -0 touch -c --
+    if [[ -e $recorded_sources ]]; then
+        # The sources of later builds are unknown.
+        find "$CARGO_TARGET_DIR" -maxdepth 4 -path '*/.fingerprint/hcube-*/*' -newer "$recorded_sources" -delete
+        source_files | xargs -0 sha256sum | { grep -Ff - "$recorded_sources" || true; } | while read -r time _ path; do
+            touch -c -d "@$time" -- "$path"
+        done
     fi
-    mkdir -p "$CARGO_TARGET_DIR"
-    printf '%s\n' "$PWD" >"$owner"
+    printf '%s\n' "$PWD" >"$CARGO_TARGET_DIR/built-from"
+}
+
+# install_compilers: installs or names what each build needs.
+install_compilers() {
+    if ! cargo --version >/dev/null; then
+        echo "$0: hcube needs Rust 1.95; install it with rustup (https://rustup.rs), and run this again" >&2
+        return 1
+    fi
+    install_command cc build-essential
+}
+
+# report_silence: copies its input, and says every half minute of silence that the work continues.
+report_silence() {
+    local line status
+    while true; do
+        status=0
+        IFS= read -r -t 30 line || status=$?
+        if ((status == 0)) || [[ -n $line ]]; then
+            printf '%s\n' "$line"
+        elif ((status > 128)); then
+            printf '(still working, %d:%02d minutes after the start)\n' $((SECONDS / 60)) $((SECONDS % 60))
+        else
+            return 0
+        fi
+    done
 }
 
 # How the programs are optimized: `release` is fast to build, `dist` is what packages and pushed images contain. See Cargo.toml.
@@ -49,6 +95,7 @@ readonly shipped=(--package=hcube-cli --package=hcube-node --package=hcube-opera
 build_programs() {
     claim_target_dir
     cargo build "${locked[@]}" --profile "$profile" "${shipped[@]}" --bins >&2
+    record_sources
     export HCUBE_BIN=$programs_dir/hcube
 }
 
@@ -68,7 +115,7 @@ hcube_version() {
 install_tool() {
     local name=$1 version=$2
     shift 2
-    if [[ "$("$cache/bin/$name" --version 2>/dev/null)" == *[\ v]"$version" ]]; then
+    if [[ "$("$cache/bin/$name" --version 2>/dev/null)" =~ [\ v]"$version"($|[[:space:]]) ]]; then
         return
     fi
     CARGO_TARGET_DIR=$cache/build-$name CARGO_PROFILE_DEV_DEBUG=false \

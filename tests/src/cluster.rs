@@ -19,6 +19,8 @@ use crate::program::{self, CommandOutput};
 const STRIDE: u16 = 100;
 /// Range of the base ports, below the kernel's ephemeral ports.
 const PORTS: std::ops::Range<u16> = 12_000..32_000;
+/// Tests that can run at once. Each has a part of the ports.
+const TEST_SLOTS: u16 = 8;
 
 /// Size of a hypercube.
 #[derive(Debug, Clone, Copy)]
@@ -259,11 +261,12 @@ impl Drop for LocalCluster {
 pub fn free_base_port(peers: u16) -> u16 {
     static TURN: AtomicU16 = AtomicU16::new(0);
     let stride = 3 * STRIDE;
-    let places = (PORTS.end - PORTS.start) / stride;
-    // Test processes that run concurrently start their search at different ports.
-    let first = u16::try_from(std::process::id() % u32::from(places)).unwrap_or_default();
+    let places = (PORTS.end - PORTS.start) / stride / TEST_SLOTS;
+    // The ports of a stopped peer look free. So tests that run at once never search among the same ones.
+    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a number"));
+    assert!(slot < TEST_SLOTS, "there are ports for {TEST_SLOTS} tests at once");
     for _ in 0..places {
-        let place = first.wrapping_add(TURN.fetch_add(1, Ordering::Relaxed)) % places;
+        let place = slot * places + TURN.fetch_add(1, Ordering::Relaxed) % places;
         let base = PORTS.start + place * stride;
         let mut all = (0..peers).flat_map(|vertex| (0..3).map(move |kind| base + kind * STRIDE + vertex));
         if all.all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {

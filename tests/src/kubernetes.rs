@@ -16,7 +16,6 @@ pub mod operator;
 mod pod_publisher;
 mod port_forward;
 mod readme_shell;
-mod turns;
 mod under_load;
 
 pub use admin::Secrets;

@@ -2,9 +2,8 @@
 //!
 //! They need root, and `systemd-nspawn`. Their network is not connected to any other.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::network::BridgedNetwork;
@@ -22,7 +21,7 @@ pub struct TestServers {
     network: BridgedNetwork,
     /// A directory for each server, and `hosts`, which is /etc/hosts of all.
     dir: tempfile::TempDir,
-    _package: Arc<tempfile::TempDir>,
+    package: tempfile::TempDir,
 }
 
 impl TestServers {
@@ -32,12 +31,11 @@ impl TestServers {
     pub fn boot(count: u8) -> Option<Self> {
         let network = BridgedNetwork::create()?;
         let dir = tempfile::Builder::new().prefix("hcube-servers-").tempdir().expect("a temporary directory");
-        let package = package();
-        let mut servers = Self { servers: Vec::new(), network, dir, _package: Arc::clone(&package) };
+        let mut servers = Self { servers: Vec::new(), network, dir, package: package() };
         servers.set_names((1..=count).map(|number| (number, address(0, number))));
         for number in 1..=count {
             servers.network.connect(number.into(), &format!("{}/16", address(0, number)));
-            let server = servers.boot_one(number, package.path());
+            let server = servers.boot_one(number);
             servers.servers.push(server);
         }
         for number in 1..=count {
@@ -56,14 +54,14 @@ impl TestServers {
         Some(servers)
     }
 
-    fn boot_one(&self, number: u8, package: &Path) -> Child {
+    fn boot_one(&self, number: u8) -> Child {
         let dir = self.dir.path().join(format!("server{number}"));
         std::fs::create_dir(&dir).expect("the directory is new");
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "unshare", "--mount", "--propagation", "private"]);
         command.arg(root().join("tests/src/servers/boot"));
         command.args([self.network.namespace(number.into()), format!("server{number}")]);
-        command.arg(dir).arg(self.dir.path().join("hosts")).arg(package);
+        command.arg(dir).arg(self.dir.path().join("hosts")).arg(self.package.path());
         let log = std::fs::File::create(self.log(number)).expect("the directory is writable");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         command.spawn().unwrap_or_else(|error| panic!("cannot boot a server: {error}"))
@@ -175,20 +173,13 @@ pub fn address(subnet: u8, number: u8) -> String {
     format!("10.0.{subnet}.{number}")
 }
 
-/// A directory with the Debian package of the program under test. Tests that run at the same time share it.
-fn package() -> Arc<tempfile::TempDir> {
-    static SHARED: Mutex<Weak<tempfile::TempDir>> = Mutex::new(Weak::new());
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(package) = shared.upgrade() {
-        return package;
-    }
+/// A directory with the Debian package of the program under test.
+fn package() -> tempfile::TempDir {
     let dir = tempfile::Builder::new().prefix("hcube-packages-").tempdir().expect("a temporary directory");
     let mut build = Command::new(root().join("deploy/packages/build"));
     build.args(["--no-images", "--program"]).arg(program::hcube()).arg(dir.path());
     let _ = program::run(build).ok();
-    let package = Arc::new(dir);
-    *shared = Arc::downgrade(&package);
-    package
+    dir
 }
 
 fn first_child(process: u32) -> Option<u32> {

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::kubectl::{file, kubectl};
-use super::turns::Turn;
 use super::{api, operator};
 use crate::program::CommandOutput;
 
@@ -18,7 +17,6 @@ const TAIL: usize = 60;
 pub struct Namespace {
     pub name: String,
     began: Instant,
-    _turn: Option<Turn>,
 }
 
 impl Namespace {
@@ -26,29 +24,30 @@ impl Namespace {
     #[track_caller]
     #[must_use]
     pub fn shared(scenario: &str) -> Self {
-        Self::make(scenario, Some(Turn::shared()))
+        Self::make(scenario)
     }
 
     /// For a test that disturbs nodes, the API server or the operator.
     #[track_caller]
     #[must_use]
     pub fn exclusive(scenario: &str) -> Self {
-        Self::make(scenario, Some(Turn::alone()))
+        let group = std::env::var("NEXTEST_TEST_GROUP").unwrap_or_default();
+        assert_eq!(group, "alone", "add this test to the group `alone` in .config/nextest.toml");
+        Self::make(scenario)
     }
 
     /// Another namespace for the same test.
     #[track_caller]
     #[must_use]
     pub fn sibling(&self, suffix: &str) -> Self {
-        Self::make(&format!("{}-{suffix}", self.name), None)
+        Self::make(&format!("{}-{suffix}", self.name))
     }
 
     #[track_caller]
-    fn make(name: &str, turn: Option<Turn>) -> Self {
-        operator::ensure_installed();
+    fn make(name: &str) -> Self {
         // Remove what an interrupted run may have left.
         let _ = kubectl(&["delete", "namespace", name, "--ignore-not-found", "--timeout=120s"]).ok();
-        let namespace = Self { name: name.to_owned(), began: Instant::now(), _turn: turn };
+        let namespace = Self { name: name.to_owned(), began: Instant::now() };
         let labels = json!({
             "pod-security.kubernetes.io/enforce": "restricted",
             "pod-security.kubernetes.io/warn": "restricted",

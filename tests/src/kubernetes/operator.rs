@@ -1,6 +1,5 @@
 //! Installs and controls the operator, from `deploy/hcube.yaml`.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::api;
@@ -16,18 +15,6 @@ pub const PODS: &str = "app.kubernetes.io/name=hcube-operator";
 #[must_use]
 pub fn repository(path: &str) -> String {
     readme::root().join(path).to_string_lossy().into_owned()
-}
-
-/// Installs the operator once for each test run.
-#[track_caller]
-pub fn ensure_installed() {
-    static INSTALLED: OnceLock<()> = OnceLock::new();
-    INSTALLED.get_or_init(|| {
-        install();
-        // Pods of an earlier run may use an older image with the same tag.
-        let _ = kubectl(&["--namespace", NAMESPACE, "rollout", "restart", DEPLOYMENT]).ok();
-        wait_rolled_out();
-    });
 }
 
 #[track_caller]
