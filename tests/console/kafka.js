@@ -28,6 +28,7 @@ function crc32c(data) {
 export class KafkaClient {
   /** @param {number} port */
   constructor(port) {
+    this.port = port;
     this.socket = connect(port, "127.0.0.1");
   }
 
@@ -41,8 +42,10 @@ export class KafkaClient {
    */
   async #request(key, version, body, codeAt) {
     for (let attempt = 0; ; attempt++) {
+      // The peer closes idle connections.
+      if (!this.socket.writable) this.socket = connect(this.port, "127.0.0.1");
       this.socket.write(sized(int(2, key), int(2, version), int(4, attempt), text(CLIENT_ID), ...body));
-      const response = (await once(this.socket, "data"))[0].subarray(8);
+      const response = (await once(this.socket, "data", { signal: AbortSignal.timeout(60_000) }))[0].subarray(8);
       const code = response.readInt16BE(codeAt < 0 ? response.length + codeAt : codeAt);
       if (code === 0) return response;
       if (!TRANSIENT.includes(code) || attempt === 100) throw new Error(`request ${key} has failed with error ${code}`);
