@@ -39,8 +39,18 @@ pub const TRANSACTIONS: u32 = 3;
 pub const ZONES: u32 = 3;
 /// Peers report their load, and the metadata has a [`BalancingState`](crate::meta::BalancingState).
 pub const BALANCING: u32 = 3;
+/// Peers request both ends of a partition, and the number of messages between two offsets.
+pub const MESSAGE_COUNTS: u32 = 4;
+/// A topic records that a key may be in several of its partitions.
+pub const SCATTERED_KEYS: u32 = 4;
+/// A later change of a Kafka group wins over the offsets that a transaction holds.
+pub const ORDERED_OFFSETS: u32 = 4;
+/// The state of transactions counts for their tenants.
+pub const TRANSACTION_SHARES: u32 = 4;
+/// Consumer groups store when a retry is due.
+pub const RETRY_TIMES: u32 = 4;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.
-pub const NEWEST: u32 = PUBLISH_ORDER;
+pub const NEWEST: u32 = MESSAGE_COUNTS;
