@@ -1,6 +1,6 @@
 //! HTTP on the client port and on the administration port.
 //!
-//! [`hcube_api::openapi::endpoints`] lists all endpoints. [`client_api`] and [`admin`] have a handler for each. Handlers parse
+//! [`hcube_api::openapi::routes`] lists all endpoints. [`client_api`] and [`admin`] have a handler for each. Handlers parse
 //! requests, call the [`Service`] and encode its results.
 
 mod admin;

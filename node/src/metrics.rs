@@ -25,7 +25,6 @@ mod zones;
 pub(crate) use self::auth::AuthMetrics;
 use self::groups::GroupMetrics;
 use self::http::HttpMetrics;
-pub(crate) use self::http::operation_label;
 use self::kafka_groups::KafkaGroupMetrics;
 pub(crate) use self::zones::CrossZoneBytes;
 

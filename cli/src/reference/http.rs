@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use hcube_api::error::Code;
-use hcube_api::openapi::{Endpoint, Port, document, endpoints};
+use hcube_api::openapi::{Port, Route, document, routes};
 use serde_json::Value;
 
 const CLIENT: &str = "\
@@ -32,8 +32,8 @@ generated.
 /// The page with all endpoints of a port.
 pub fn endpoints_page(port: Port) -> String {
     let document = document(port);
-    let endpoints: Vec<_> = endpoints().into_iter().filter(|endpoint| endpoint.port == port).collect();
-    let has = |endpoint: &Endpoint, code: &Code| endpoint.codes().contains(code);
+    let endpoints: Vec<_> = routes().into_iter().filter(|endpoint| endpoint.port == port).collect();
+    let has = |endpoint: &Route, code: &Code| endpoint.codes().contains(code);
     let versioned = endpoints.iter().filter(|endpoint| endpoint.path.starts_with("/v1/"));
     let is_common = |code: &&Code| versioned.clone().all(|endpoint| has(endpoint, code));
     let common: Vec<Code> = Code::ALL.iter().filter(is_common).copied().collect();

@@ -10,7 +10,7 @@ mod recovery;
 use std::sync::Arc;
 use std::time::Instant;
 
-use hcube_api::openapi::Operation;
+use hcube_api::openapi::OperationId;
 use hcube_api::{Code, Problem, media, paths};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request, StatusCode};
@@ -65,7 +65,7 @@ async fn respond(
     let session = service.admit(bearer(request.headers()), client).await?;
     let is_administrator = session.caller.is_administrator();
     *caller = Some(session.caller);
-    let is_join = endpoint.as_ref().is_ok_and(|endpoint| endpoint.operation == Operation::Join);
+    let is_join = endpoint.as_ref().is_ok_and(|endpoint| endpoint.operation == OperationId::Join);
     if !is_administrator && !is_join {
         return Err(not_administrator().into());
     }
@@ -89,9 +89,9 @@ async fn respond(
     }
     let endpoint = endpoint?;
     let response = match endpoint.operation {
-        Operation::Identity => response::json(StatusCode::OK, &bootstrap::identity(service)),
-        Operation::Bootstrap => bootstrap::bootstrap(service, &body().await?.bytes).await?,
-        Operation::Join => {
+        OperationId::Identity => response::json(StatusCode::OK, &bootstrap::identity(service)),
+        OperationId::Bootstrap => bootstrap::bootstrap(service, &body().await?.bytes).await?,
+        OperationId::Join => {
             let cluster = session.broker?.handle.cluster();
             join::join(service.node.config(), cluster, &body().await?.bytes).await?
         }
@@ -112,27 +112,27 @@ async fn dispatch(
     let not_found = || Problem::new(Code::NotFound, "this path does not exist");
     let node = || endpoint.node.ok_or_else(not_found);
     let response = match endpoint.operation {
-        Operation::ListMembers => service.list().await,
-        Operation::AddMember => service.add(&body().await?.bytes).await,
-        Operation::DrainMember => service.drain(node()?, &body().await?.bytes).await,
-        Operation::CancelDrain => service.cancel_drain(node()?, &body().await?.bytes).await,
-        Operation::RemoveMember => service.remove(node()?, query).await,
-        Operation::UnsafeRecover => service.recover(&body().await?.bytes).await,
-        Operation::AlterCluster => service.alter(&body().await?.bytes).await,
-        Operation::SetReadReplicas => {
+        OperationId::ListMembers => service.list().await,
+        OperationId::AddMember => service.add(&body().await?.bytes).await,
+        OperationId::DrainMember => service.drain(node()?, &body().await?.bytes).await,
+        OperationId::CancelDrain => service.cancel_drain(node()?, &body().await?.bytes).await,
+        OperationId::RemoveMember => service.remove(node()?, query).await,
+        OperationId::UnsafeRecover => service.recover(&body().await?.bytes).await,
+        OperationId::AlterCluster => service.alter(&body().await?.bytes).await,
+        OperationId::SetReadReplicas => {
             let name = endpoint.names.first().ok_or_else(not_found)?;
             service.set_read_replicas(name, &body().await?.bytes).await
         }
-        Operation::DescribeBalancing => Ok(service.balancing()),
-        Operation::SetBalancing => service.set_balancing(&body().await?.bytes).await,
-        Operation::ListAccess => Ok(service.access_rules()),
-        Operation::SetAccessPolicy => service.set_access_policy(&body().await?.bytes).await,
-        Operation::PutToken => {
+        OperationId::DescribeBalancing => Ok(service.balancing()),
+        OperationId::SetBalancing => service.set_balancing(&body().await?.bytes).await,
+        OperationId::ListAccess => Ok(service.access_rules()),
+        OperationId::SetAccessPolicy => service.set_access_policy(&body().await?.bytes).await,
+        OperationId::PutToken => {
             service.put_token(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
         }
-        Operation::RemoveToken => service.remove_token(endpoint.names.first().ok_or_else(not_found)?).await,
-        Operation::Block => service.block(&body().await?.bytes).await,
-        Operation::Unblock => service.unblock(&body().await?.bytes).await,
+        OperationId::RemoveToken => service.remove_token(endpoint.names.first().ok_or_else(not_found)?).await,
+        OperationId::Block => service.block(&body().await?.bytes).await,
+        OperationId::Unblock => service.unblock(&body().await?.bytes).await,
         _ => Err(not_found()),
     };
     response.map_err(ServeError::from)

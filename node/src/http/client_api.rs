@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use hcube_api::access::{AccessDecision, AccessQuery};
 use hcube_api::cluster::Health;
 use hcube_api::oauth::{OauthRequest, OauthToken};
-use hcube_api::openapi::{Operation, Port, document};
+use hcube_api::openapi::{OperationId, Port, document};
 use hcube_api::{Code, Problem, media};
 use hcube_broker::command::GroupChange;
 use http::{Method, Request, StatusCode};
@@ -107,8 +107,8 @@ async fn respond(
     }
     let MatchedEndpoint { operation, names, .. } = endpoint?;
     let (parts, body) = request.into_parts();
-    let is_probe = matches!(operation, Operation::Health | Operation::Ready);
-    if !is_probe && operation != Operation::Metrics {
+    let is_probe = matches!(operation, OperationId::Health | OperationId::Ready);
+    if !is_probe && operation != OperationId::Metrics {
         connection.check_encrypted()?;
     }
     let client = &connection.client;
@@ -119,7 +119,7 @@ async fn respond(
         let guard = ResponseGuard::new(&client.state, None, permit, None);
         return Ok(response.map(|body| body.with_guard(guard)));
     }
-    if operation == Operation::ExchangeToken {
+    if operation == OperationId::ExchangeToken {
         let reading = client.limits.connection_request(&client.state)?;
         let form =
             body::read(body, &parts, FORM_BYTES_MAX, Code::InvalidArgument, client.request_memory()).await?;
@@ -134,7 +134,7 @@ async fn respond(
     let session = service.admit(bearer(&parts.headers), client).await?;
     *caller = Some(session.caller);
     let broker = session.broker?;
-    if operation == Operation::PublishStream {
+    if operation == OperationId::PublishStream {
         let request = session.resources.connection;
         return Ok(publish_stream::upgrade(service, connection, broker, request, &parts)?);
     }
@@ -145,14 +145,14 @@ async fn respond(
 }
 
 /// Serves the operations that need no token and must work under overload and outside of a hypercube.
-async fn serve_public(service: &Service, operation: Operation) -> Result<Response, Problem> {
+async fn serve_public(service: &Service, operation: OperationId) -> Result<Response, Problem> {
     let handle = service.node.handle();
     match operation {
-        Operation::Ready => {
+        OperationId::Ready => {
             handle.as_ref().map_or(Ok(()), check_member)?;
             ready::check(service).map(|()| response::json(StatusCode::OK, &Health::ok()))
         }
-        Operation::Metrics => {
+        OperationId::Metrics => {
             if let Some(handle) = &handle {
                 update_member_metrics(service, handle).await;
                 update_metrics(service.node.metrics(), handle, service.config.timeout_ms).await;
@@ -160,7 +160,7 @@ async fn serve_public(service: &Service, operation: Operation) -> Result<Respons
             let text = service.node.metrics().text();
             Ok(response::with_body(StatusCode::OK, media::PROMETHEUS, text.into_bytes()))
         }
-        Operation::OpenApi => {
+        OperationId::OpenApi => {
             Ok(response::with_body(StatusCode::OK, media::JSON, Body::buffers([DOCUMENT.clone()])))
         }
         _ => Ok(response::json(StatusCode::OK, &Health::ok())),
@@ -179,63 +179,63 @@ async fn update_member_metrics(service: &Service, handle: &Handle) {
 
 /// Only the handlers of messages are not boxed. One function with all handlers would compile slowly.
 async fn dispatch(
-    operation: Operation,
+    operation: OperationId,
     context: RequestContext<'_>,
     body: RequestBody,
 ) -> Result<Response, ServeError> {
     let (broker, plan_cache) = (&context.broker, &context.service.plan_cache);
     let response = match operation {
-        Operation::ListTopics => {
+        OperationId::ListTopics => {
             topics::list(broker, context.parts.uri.query().unwrap_or_default()).boxed().await
         }
-        Operation::CreateTopic => {
+        OperationId::CreateTopic => {
             let body = context.json_body(body).await?;
             let span = tracing::debug_span!("create", topic = %context.name());
             topics::create(broker, context.name(), &body.bytes).instrument(span).boxed().await
         }
-        Operation::DescribeTopic => topics::describe(broker, context.name()).boxed().await,
-        Operation::AlterTopic => {
+        OperationId::DescribeTopic => topics::describe(broker, context.name()).boxed().await,
+        OperationId::AlterTopic => {
             let body = context.json_body(body).await?;
             topics::alter(broker, context.name(), &body.bytes).boxed().await
         }
-        Operation::MeasureTopic => usage::topic_size(broker, context.name()).boxed().await,
-        Operation::PurgeTopic => {
+        OperationId::MeasureTopic => usage::topic_size(broker, context.name()).boxed().await,
+        OperationId::PurgeTopic => {
             let body = context.json_body(body).await?;
             topics::purge(broker, context.name(), &body.bytes).boxed().await
         }
-        Operation::DeleteTopic => topics::delete(broker, context.name()).boxed().await,
-        Operation::Publish => {
+        OperationId::DeleteTopic => topics::delete(broker, context.name()).boxed().await,
+        OperationId::Publish => {
             let span = tracing::debug_span!("publish", topic = %context.name());
             return publish::publish(&context, body).instrument(span).await;
         }
-        Operation::Pull => {
+        OperationId::Pull => {
             let span = tracing::debug_span!("pull", topic = %context.name());
             pull::pull(&context).instrument(span).await
         }
-        Operation::RegisterPublisher => {
+        OperationId::RegisterPublisher => {
             let body = context.json_body(body).await?;
             publishers::register(broker, &body.bytes).boxed().await
         }
-        Operation::RemovePublisher => publishers::remove(broker, context.name()).boxed().await,
-        Operation::ListGroups => groups::list(broker, context.name()).boxed().await,
-        Operation::DescribeGroup => groups::describe(broker, &context.names).boxed().await,
-        Operation::DeleteGroup => groups::delete(broker, &context.names).boxed().await,
-        Operation::ListDeliveries => usage::deliveries(broker, &context.names).boxed().await,
-        Operation::ListDead => groups::list_dead(broker, &context.names).boxed().await,
-        Operation::PutGroup
-        | Operation::PullGroup
-        | Operation::AcknowledgeGroup
-        | Operation::RetryDead
-        | Operation::DiscardDead
-        | Operation::ResetGroup => {
+        OperationId::RemovePublisher => publishers::remove(broker, context.name()).boxed().await,
+        OperationId::ListGroups => groups::list(broker, context.name()).boxed().await,
+        OperationId::DescribeGroup => groups::describe(broker, &context.names).boxed().await,
+        OperationId::DeleteGroup => groups::delete(broker, &context.names).boxed().await,
+        OperationId::ListDeliveries => usage::deliveries(broker, &context.names).boxed().await,
+        OperationId::ListDead => groups::list_dead(broker, &context.names).boxed().await,
+        OperationId::PutGroup
+        | OperationId::PullGroup
+        | OperationId::AcknowledgeGroup
+        | OperationId::RetryDead
+        | OperationId::DiscardDead
+        | OperationId::ResetGroup => {
             let body = context.json_body(body).await?;
             let (names, body) = (&context.names, &body.bytes);
             match operation {
-                Operation::PutGroup => groups::put(broker, names, body).boxed().await,
-                Operation::PullGroup => groups::pull::pull(&context, body).await,
-                Operation::AcknowledgeGroup => groups::pull::acknowledge(&context, body).await,
-                Operation::ResetGroup => groups::reset(broker, names, body).boxed().await,
-                Operation::RetryDead => {
+                OperationId::PutGroup => groups::put(broker, names, body).boxed().await,
+                OperationId::PullGroup => groups::pull::pull(&context, body).await,
+                OperationId::AcknowledgeGroup => groups::pull::acknowledge(&context, body).await,
+                OperationId::ResetGroup => groups::reset(broker, names, body).boxed().await,
+                OperationId::RetryDead => {
                     groups::change_dead(broker, names, body, |first, end| GroupChange::Revive { first, end })
                         .boxed()
                         .await
@@ -247,55 +247,33 @@ async fn dispatch(
                 }
             }
         }
-        Operation::ListKafkaGroups => kafka_groups::list(&context).boxed().await,
-        Operation::PublishAtomically => return super::transactions::publish(&context, body).boxed().await,
-        Operation::ListTransactions => super::transactions::list(broker).boxed().await,
-        Operation::ListKeys => super::keys::list(&context).boxed().await,
-        Operation::GetKey => super::keys::get(&context).boxed().await,
-        Operation::DeleteKey => super::keys::delete(&context).boxed().await,
-        Operation::ListKafkaCommits => kafka_groups::list_commits(&context).boxed().await,
-        Operation::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).boxed().await,
-        Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup => {
+        OperationId::ListKafkaGroups => kafka_groups::list(&context).boxed().await,
+        OperationId::PublishAtomically => return super::transactions::publish(&context, body).boxed().await,
+        OperationId::ListTransactions => super::transactions::list(broker).boxed().await,
+        OperationId::ListKeys => super::keys::list(&context).boxed().await,
+        OperationId::GetKey => super::keys::get(&context).boxed().await,
+        OperationId::DeleteKey => super::keys::delete(&context).boxed().await,
+        OperationId::ListKafkaCommits => kafka_groups::list_commits(&context).boxed().await,
+        OperationId::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).boxed().await,
+        OperationId::DescribeKafkaGroup | OperationId::ResetKafkaGroup | OperationId::DeleteKafkaGroup => {
             return kafka_groups::serve(&context, operation, body).boxed().await;
         }
-        Operation::DescribeCluster => {
+        OperationId::DescribeCluster => {
             cluster::describe(context.service, broker, context.parts.uri.query()).boxed().await
         }
-        Operation::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).boxed().await)),
-        Operation::ListDisks => Ok(usage::disks(broker).boxed().await),
-        Operation::PlanCluster => cluster::plan(plan_cache, broker, context.parts.uri.query()).boxed().await,
-        Operation::FindRoute => {
+        OperationId::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).boxed().await)),
+        OperationId::ListDisks => Ok(usage::disks(broker).boxed().await),
+        OperationId::PlanCluster => {
+            cluster::plan(plan_cache, broker, context.parts.uri.query()).boxed().await
+        }
+        OperationId::FindRoute => {
             cluster::route(broker, context.name(), context.parts.uri.query()).boxed().await
         }
-        Operation::ListConnections => Ok(peer::connections(&context)),
-        Operation::DescribeSettings => peer::settings(&context),
-        Operation::CheckAccess => check_access(broker, context.parts.uri.query()),
-        // `serve_public` serves the first four and `respond` the next two. The others belong to the administration port.
-        Operation::Health
-        | Operation::Ready
-        | Operation::Metrics
-        | Operation::OpenApi
-        | Operation::PublishStream
-        | Operation::ExchangeToken
-        | Operation::Bootstrap
-        | Operation::Identity
-        | Operation::Join
-        | Operation::ListMembers
-        | Operation::AddMember
-        | Operation::DrainMember
-        | Operation::CancelDrain
-        | Operation::RemoveMember
-        | Operation::AlterCluster
-        | Operation::UnsafeRecover
-        | Operation::SetReadReplicas
-        | Operation::ListAccess
-        | Operation::SetAccessPolicy
-        | Operation::PutToken
-        | Operation::RemoveToken
-        | Operation::Block
-        | Operation::DescribeBalancing
-        | Operation::SetBalancing
-        | Operation::Unblock => Err(Problem::new(Code::NotFound, "this path does not exist")),
+        OperationId::ListConnections => Ok(peer::connections(&context)),
+        OperationId::DescribeSettings => peer::settings(&context),
+        OperationId::CheckAccess => check_access(broker, context.parts.uri.query()),
+        // `serve_public`, `respond` and the administration port serve the others.
+        _ => Err(Problem::new(Code::NotFound, "this path does not exist")),
     };
     response.map_err(ServeError::from)
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use hcube_api::openapi::Operation;
+use hcube_api::openapi::OperationId;
 use hcube_api::{Code, Problem, media};
 use hcube_core::ids::NodeId;
 use hcube_core::topic::Name;
@@ -72,7 +72,7 @@ pub(super) fn bearer(headers: &HeaderMap) -> &[u8] {
 /// The endpoint of a request, and the parameters in its path.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MatchedEndpoint {
-    pub operation: Operation,
+    pub operation: OperationId,
     /// The names in the path, in the order of the path.
     pub names: Vec<Name>,
     /// The node ID in the path.

@@ -1,7 +1,7 @@
 //! Endpoints for the consumer groups of Kafka clients.
 
 use hcube_api::kafka_groups::{KafkaGroupList, topic_query};
-use hcube_api::openapi::Operation;
+use hcube_api::openapi::OperationId;
 use hcube_api::{Problem, json};
 use hcube_core::topic::Name;
 use http::StatusCode;
@@ -48,12 +48,12 @@ async fn selected_topic(context: &RequestContext<'_>) -> Result<Option<Name>, Pr
 /// `/v1/topics/{topic}/kafka-groups/{group}`
 pub(super) async fn serve(
     context: &RequestContext<'_>,
-    operation: Operation,
+    operation: OperationId,
     body: RequestBody,
 ) -> Result<Response, ServeError> {
     let broker = &context.broker;
     let reset = match operation {
-        Operation::ResetKafkaGroup => Some(context.json_body(body).await?),
+        OperationId::ResetKafkaGroup => Some(context.json_body(body).await?),
         _ => None,
     };
     let mut group = GroupInTopic::find(broker, context.name(), &context.names[1]).await?;
@@ -61,7 +61,7 @@ pub(super) async fn serve(
     if let Some(reset) = reset {
         group.reset(broker, &json::from_slice(&reset.bytes)?).await?;
     }
-    let mut response = if operation == Operation::DeleteKafkaGroup {
+    let mut response = if operation == OperationId::DeleteKafkaGroup {
         group.delete(broker).await?;
         response::empty(StatusCode::NO_CONTENT)
     } else {

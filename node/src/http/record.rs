@@ -4,11 +4,10 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use hcube_api::openapi::Operation;
+use hcube_api::openapi::OperationId;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Uri};
 
-use crate::metrics::operation_label;
 use crate::service::Service;
 use crate::service::caller::Caller;
 use crate::service::ending::EndedRequest;
@@ -28,9 +27,9 @@ pub(super) struct RequestRecord {
 
 impl RequestRecord {
     /// Describes a request before it is processed.
-    pub fn new<B>(operation: Option<Operation>, request: &Request<B>, client: IpAddr) -> Self {
+    pub fn new<B>(operation: Option<OperationId>, request: &Request<B>, client: IpAddr) -> Self {
         Self {
-            label: operation.map_or("none", operation_label),
+            label: operation.map_or("none", OperationId::label),
             is_audited: operation.is_some_and(|operation| is_audited(operation, request.method())),
             method: request.method().clone(),
             uri: request.uri().clone(),
@@ -90,15 +89,15 @@ impl RequestRecord {
 }
 
 /// Whether successful requests are logged: all changes except messages, registrations and acknowledgements, which are too many.
-fn is_audited(operation: Operation, method: &Method) -> bool {
+fn is_audited(operation: OperationId, method: &Method) -> bool {
     let is_frequent = matches!(
         operation,
-        Operation::Publish
-            | Operation::ExchangeToken
-            | Operation::RegisterPublisher
-            | Operation::RemovePublisher
-            | Operation::PullGroup
-            | Operation::AcknowledgeGroup
+        OperationId::Publish
+            | OperationId::ExchangeToken
+            | OperationId::RegisterPublisher
+            | OperationId::RemovePublisher
+            | OperationId::PullGroup
+            | OperationId::AcknowledgeGroup
     );
     !method.is_safe() && !is_frequent
 }

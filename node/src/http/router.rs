@@ -1,4 +1,4 @@
-//! The axum routers of both ports, with a route for every path in the table of [`endpoints`].
+//! The axum routers of both ports, with a route for every path in the table of [`routes`].
 //!
 //! A route finds the operation of a request. If there is none, it passes the problem to the port's handler, which checks host
 //! and token first. Without the token, a client cannot find out which paths exist.
@@ -10,7 +10,7 @@ use axum::Router;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{Extension, RawPathParams, Request};
 use axum::routing::any;
-use hcube_api::openapi::{Operation, Port, endpoints};
+use hcube_api::openapi::{OperationId, Port, routes};
 use hcube_api::{Code, Problem};
 use hcube_core::ids::NodeId;
 use hcube_core::topic::alias_of;
@@ -41,7 +41,7 @@ pub(crate) fn admin(app: Arc<AppState>) -> Router {
 }
 
 /// The operations of one path, by method.
-type PathOperations = Vec<(Method, Operation)>;
+type PathOperations = Vec<(Method, OperationId)>;
 type PathParameters = Result<RawPathParams, RawPathParamsRejection>;
 
 fn router<H, F>(port: Port, handler: H) -> Router
@@ -50,7 +50,7 @@ where
     F: Future<Output = Result<Response, ServeError>> + Send,
 {
     let mut paths = BTreeMap::<&str, PathOperations>::new();
-    for endpoint in endpoints().into_iter().filter(|endpoint| endpoint.port == port) {
+    for endpoint in routes().into_iter().filter(|endpoint| endpoint.port == port) {
         paths.entry(endpoint.path).or_default().push((endpoint.method, endpoint.operation));
     }
     let mut router = Router::new();
@@ -85,7 +85,7 @@ fn match_endpoint(
     // The name of such a group is any text.
     let is_kafka_group = matches!(
         operation,
-        Operation::DescribeKafkaGroup | Operation::ResetKafkaGroup | Operation::DeleteKafkaGroup
+        OperationId::DescribeKafkaGroup | OperationId::ResetKafkaGroup | OperationId::DeleteKafkaGroup
     );
     for (parameter, value) in &parameters {
         if parameter == "node_id" {
@@ -178,7 +178,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_endpoint_has_a_route() {
-        for endpoint in endpoints() {
+        for endpoint in routes() {
             let path = endpoint.path.replace("{topic}", "a-b").replace("{group}", "c.d");
             let path = path.replace("{publisher}", "e_f").replace("{node_id}", "7").replace("{token}", "ci");
             let found = route(endpoint.port, endpoint.method, &path).await.unwrap();
@@ -193,19 +193,19 @@ mod tests {
     async fn the_paths_of_clients_have_routes() {
         let (a, b): (Name, Name) = ("a.b".parse().unwrap(), "c-d".parse().unwrap());
         let pull = client(Method::POST, &paths::group(&a, &b, "/pull")).await.unwrap();
-        assert_eq!((pull.operation, pull.names), (Operation::PullGroup, vec![a.clone(), b]));
+        assert_eq!((pull.operation, pull.names), (OperationId::PullGroup, vec![a.clone(), b]));
         for (method, path, operation) in [
-            (Method::GET, paths::topic(&a), Operation::DescribeTopic),
-            (Method::POST, paths::messages(&a), Operation::Publish),
-            (Method::GET, paths::route(&a, 3), Operation::FindRoute),
+            (Method::GET, paths::topic(&a), OperationId::DescribeTopic),
+            (Method::POST, paths::messages(&a), OperationId::Publish),
+            (Method::GET, paths::route(&a, 3), OperationId::FindRoute),
         ] {
             assert_eq!(client(method, &path).await.unwrap().operation, operation);
         }
         for (method, path, operation) in [
-            (Method::PUT, paths::read_replicas(&a), Operation::SetReadReplicas),
-            (Method::POST, paths::drain(NodeId(7)), Operation::DrainMember),
-            (Method::POST, paths::cancel_drain(NodeId(7)), Operation::CancelDrain),
-            (Method::DELETE, paths::member(NodeId(7), ClusterId(1)), Operation::RemoveMember),
+            (Method::PUT, paths::read_replicas(&a), OperationId::SetReadReplicas),
+            (Method::POST, paths::drain(NodeId(7)), OperationId::DrainMember),
+            (Method::POST, paths::cancel_drain(NodeId(7)), OperationId::CancelDrain),
+            (Method::DELETE, paths::member(NodeId(7), ClusterId(1)), OperationId::RemoveMember),
         ] {
             assert_eq!(admin(method, &path).await.unwrap().operation, operation);
         }
@@ -239,7 +239,7 @@ mod tests {
         let refused = route(Port::Client, Method::POST, "/v1/topics/a").await.unwrap_err();
         assert_eq!(refused.code, Code::MethodNotAllowed);
         assert_eq!(refused.extra["allow"], "PUT, GET, HEAD, PATCH, DELETE");
-        assert_eq!(client(Method::HEAD, "/healthz").await.unwrap().operation, Operation::Health);
+        assert_eq!(client(Method::HEAD, "/healthz").await.unwrap().operation, OperationId::Health);
     }
 
     #[tokio::test]

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hcube_api::openapi::Operation;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -12,7 +11,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct HttpRequestLabels {
-    /// The result of [`operation_label`], or `none` for a request without an operation.
+    /// The label of the operation, or `none` for a request without an operation.
     operation: &'static str,
     status: u16,
 }
@@ -102,78 +101,6 @@ impl HttpMetrics {
     /// Counts a subscription until the guard is dropped.
     pub fn subscription(&self) -> GaugeGuard {
         GaugeGuard::new(self.subscriptions.clone())
-    }
-}
-
-/// The value of the label `operation`.
-pub(crate) fn operation_label(operation: Operation) -> &'static str {
-    match operation {
-        Operation::ListTopics => "list-topics",
-        Operation::CreateTopic => "create-topic",
-        Operation::DescribeTopic => "describe-topic",
-        Operation::AlterTopic => "alter-topic",
-        Operation::MeasureTopic => "measure-topic",
-        Operation::PurgeTopic => "purge-topic",
-        Operation::DeleteTopic => "delete-topic",
-        Operation::Publish => "publish",
-        Operation::PublishStream => "open-publish-stream",
-        Operation::Pull => "pull",
-        Operation::RegisterPublisher => "register-publisher",
-        Operation::RemovePublisher => "remove-publisher",
-        Operation::ListGroups => "list-groups",
-        Operation::PutGroup => "put-group",
-        Operation::DescribeGroup => "describe-group",
-        Operation::DeleteGroup => "delete-group",
-        Operation::PullGroup => "pull-group",
-        Operation::AcknowledgeGroup => "acknowledge",
-        Operation::ListDeliveries => "list-deliveries",
-        Operation::ListDead => "list-dead",
-        Operation::RetryDead => "retry-dead",
-        Operation::DiscardDead => "discard-dead",
-        Operation::ResetGroup => "reset-group",
-        Operation::ListKafkaGroups => "list-kafka-groups",
-        Operation::DescribeKafkaGroup => "describe-kafka-group",
-        Operation::ResetKafkaGroup => "reset-kafka-group",
-        Operation::DeleteKafkaGroup => "delete-kafka-group",
-        Operation::PublishAtomically => "publish-atomic",
-        Operation::ListTransactions => "list-transactions",
-        Operation::ListKeys => "list-keys",
-        Operation::GetKey => "get-key",
-        Operation::DeleteKey => "delete-key",
-        Operation::ListKafkaCommits => "list-kafka-commits",
-        Operation::StoreKafkaCommits => "store-kafka-commits",
-        Operation::DescribeCluster => "describe-cluster",
-        Operation::FindRoute => "find-route",
-        Operation::ListDisks => "list-disks",
-        Operation::PlanCluster => "plan-cluster",
-        Operation::ListConnections => "list-connections",
-        Operation::DescribeSettings => "describe-settings",
-        Operation::Health => "health",
-        Operation::Ready => "ready",
-        Operation::Metrics => "metrics",
-        Operation::OpenApi => "open-api",
-        Operation::Bootstrap => "bootstrap",
-        Operation::Identity => "identity",
-        Operation::Join => "join",
-        Operation::ListMembers => "list-members",
-        Operation::AddMember => "add-member",
-        Operation::DrainMember => "drain-member",
-        Operation::CancelDrain => "cancel-drain",
-        Operation::RemoveMember => "remove-member",
-        Operation::AlterCluster => "alter-cluster",
-        Operation::UnsafeRecover => "unsafe-recover",
-        Operation::SetReadReplicas => "set-read-replicas",
-        Operation::ExchangeToken => "exchange-token",
-        Operation::CheckAccess => "check-access",
-        Operation::ListAccess => "list-access",
-        Operation::SetAccessPolicy => "set-access-policy",
-        Operation::PutToken => "put-token",
-        Operation::RemoveToken => "remove-token",
-        Operation::Block => "block",
-        Operation::Unblock => "unblock",
-        Operation::MeasureLoad => "measure-load",
-        Operation::DescribeBalancing => "describe-balancing",
-        Operation::SetBalancing => "set-balancing",
     }
 }
 

@@ -6,8 +6,9 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::endpoint::{Endpoint, Operation, Parameter, ParameterLocation, Port, SchemaOf};
-use super::table::endpoints;
+use super::endpoint::{Parameter, ParameterLocation, Port, Route, SchemaOf};
+use super::operation::OperationId;
+use super::table::routes;
 use crate::error::{self, Code, Problem};
 
 /// Returns the OpenAPI document of a port. It is the same for all peers of a version.
@@ -20,7 +21,7 @@ pub fn document(port: Port) -> Value {
     let mut generator = settings.into_generator();
     generator.subschema_for::<Problem>();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
-    for endpoint in endpoints().iter().filter(|endpoint| endpoint.port == port) {
+    for endpoint in routes().iter().filter(|endpoint| endpoint.port == port) {
         let operation = operation(endpoint, &mut generator);
         let method = endpoint.method.as_str().to_ascii_lowercase();
         paths.entry(endpoint.path).or_default().insert(method, operation);
@@ -69,7 +70,7 @@ fn description(port: Port) -> &'static str {
     }
 }
 
-fn operation(endpoint: &Endpoint, generator: &mut SchemaGenerator) -> Value {
+fn operation(endpoint: &Route, generator: &mut SchemaGenerator) -> Value {
     let mut operation = json!({
         "operationId": operation_id(endpoint.operation),
         "tags": [endpoint.tag],
@@ -90,7 +91,7 @@ fn operation(endpoint: &Endpoint, generator: &mut SchemaGenerator) -> Value {
 }
 
 /// Converts `CreateTopic` to `createTopic`, the usual style for generated clients.
-fn operation_id(operation: Operation) -> String {
+fn operation_id(operation: OperationId) -> String {
     let name = format!("{operation:?}");
     name[..1].to_ascii_lowercase() + &name[1..]
 }
@@ -118,7 +119,7 @@ fn content(content: &[(&'static str, SchemaOf)], generator: &mut SchemaGenerator
 }
 
 /// Returns the successful responses and one response per HTTP status of the problems.
-fn responses(endpoint: &Endpoint, generator: &mut SchemaGenerator) -> Value {
+fn responses(endpoint: &Route, generator: &mut SchemaGenerator) -> Value {
     let mut responses = Map::new();
     for reply in &endpoint.responses {
         let mut response = json!({ "description": reply.doc });
@@ -190,7 +191,7 @@ mod tests {
 
     #[test]
     fn all_codes_are_documented_and_used_by_an_endpoint() {
-        let used: BTreeSet<Code> = endpoints().iter().flat_map(Endpoint::codes).collect();
+        let used: BTreeSet<Code> = routes().iter().flat_map(Route::codes).collect();
         assert_eq!(used, Code::ALL.iter().copied().collect());
         let document = document(Port::Client);
         let schema = document.pointer("/components/schemas/Code/enum").unwrap();
@@ -200,7 +201,7 @@ mod tests {
     #[test]
     fn operations_are_unique_and_path_parameters_declared() {
         let mut operations = BTreeSet::new();
-        for endpoint in endpoints() {
+        for endpoint in routes() {
             assert!(operations.insert(endpoint.operation), "duplicate operation {:?}", endpoint.operation);
             assert!(!endpoint.responses.is_empty());
             let declared: String = endpoint
@@ -219,7 +220,7 @@ mod tests {
 
     #[test]
     fn all_documented_parameters_of_a_pull_exist() {
-        let pull = endpoints().into_iter().find(|endpoint| endpoint.operation == Operation::Pull).unwrap();
+        let pull = routes().into_iter().find(|endpoint| endpoint.operation == OperationId::Pull).unwrap();
         for parameter in
             pull.parameters.iter().filter(|parameter| parameter.location == ParameterLocation::Query)
         {
@@ -286,8 +287,8 @@ mod tests {
 
     #[test]
     fn all_documented_parameters_of_a_plan_exist() {
-        let mut endpoints = endpoints().into_iter();
-        let plan = endpoints.find(|endpoint| endpoint.operation == Operation::PlanCluster).unwrap();
+        let mut endpoints = routes().into_iter();
+        let plan = endpoints.find(|endpoint| endpoint.operation == OperationId::PlanCluster).unwrap();
         for parameter in &plan.parameters {
             let refused = crate::cluster::PlanQuery::parse(&format!("{}=x", parameter.name)).unwrap_err();
             assert_ne!(refused, unknown_parameter(parameter.name));

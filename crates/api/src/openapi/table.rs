@@ -11,8 +11,9 @@ use http::Method;
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 use super::endpoint::{
-    Endpoint, Operation, Parameter, ParameterLocation, Port, RequestContent, SchemaOf, SuccessResponse, of,
+    Endpoint, Parameter, ParameterLocation, Port, RequestContent, Route, SchemaOf, SuccessResponse, of,
 };
+use super::operation::{Operation, OperationId};
 use crate::access::AccessDecision;
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
@@ -27,7 +28,7 @@ use crate::{media, paths};
 
 /// Every endpoint of both ports.
 #[must_use]
-pub fn endpoints() -> Vec<Endpoint> {
+pub fn routes() -> Vec<Route> {
     let tagged = [
         ("topics", topics()),
         ("messages", messages::rows()),
@@ -42,14 +43,32 @@ pub fn endpoints() -> Vec<Endpoint> {
         ("monitoring", monitoring()),
         ("administration", administration::rows()),
     ];
-    tagged
-        .into_iter()
-        .flat_map(|(tag, rows)| rows.into_iter().map(move |row| Endpoint { tag, ..row }))
-        .collect()
+    tagged.into_iter().flat_map(|(tag, rows)| rows.into_iter().map(move |row| Route { tag, ..row })).collect()
 }
 
-fn row(operation: Operation, method: Method, path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint {
+/// The [`routes`] that have an [`Operation`].
+#[must_use]
+pub fn endpoints() -> Vec<Endpoint> {
+    let endpoint = |route: Route| {
+        Some(Endpoint {
+            operation: *Operation::ALL.iter().find(|one| route.operation == OperationId::from(**one))?,
+            port: route.port,
+            method: route.method,
+            path: route.path,
+            tag: route.tag,
+            summary: route.summary,
+            description: route.description,
+            parameters: route.parameters,
+            request: route.request,
+            responses: route.responses,
+            problems: route.problems,
+        })
+    };
+    routes().into_iter().filter_map(endpoint).collect()
+}
+
+fn row(operation: OperationId, method: Method, path: &'static str, summary: &'static str) -> Route {
+    Route {
         operation,
         port: Port::Client,
         method,
@@ -117,10 +136,10 @@ fn problems(groups: &[&[Code]]) -> Vec<Code> {
     groups.concat()
 }
 
-fn topics() -> Vec<Endpoint> {
+fn topics() -> Vec<Route> {
     let named = [Code::InvalidName, Code::UnknownTopic];
     vec![
-        Endpoint {
+        Route {
             parameters: vec![
                 parameter(
                     ParameterLocation::Query,
@@ -138,9 +157,9 @@ fn topics() -> Vec<Endpoint> {
             ],
             responses: vec![json_response(200, "The topics, sorted by name.", of::<TopicOverview>())],
             problems: vec![Code::InvalidArgument, Code::NotReady],
-            ..row(Operation::ListTopics, Method::GET, paths::TOPICS, "List the topics")
+            ..row(OperationId::ListTopics, Method::GET, paths::TOPICS, "List the topics")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             request: json_body(of::<NewTopic>(), true),
             responses: vec![
@@ -156,9 +175,9 @@ fn topics() -> Vec<Endpoint> {
                 &BODY,
                 &ROUTING,
             ]),
-            ..row(Operation::CreateTopic, Method::PUT, paths::TOPIC, "Create a topic")
+            ..row(OperationId::CreateTopic, Method::PUT, paths::TOPIC, "Create a topic")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             responses: vec![json_response(
                 200,
@@ -166,9 +185,9 @@ fn topics() -> Vec<Endpoint> {
                 of::<TopicDetails>(),
             )],
             problems: problems(&[&named, &[Code::NotReady]]),
-            ..row(Operation::DescribeTopic, Method::GET, paths::TOPIC, "Describe a topic")
+            ..row(OperationId::DescribeTopic, Method::GET, paths::TOPIC, "Describe a topic")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             request: Some(RequestContent {
                 content: vec![(media::MERGE_PATCH, of::<TopicPatch>()), (media::JSON, of::<TopicPatch>())],
@@ -177,19 +196,19 @@ fn topics() -> Vec<Endpoint> {
             responses: vec![json_response(200, "The topic after the change.", of::<TopicDetails>())],
             problems: problems(&[&named, &[Code::DiskFull], &BODY, &ROUTING]),
             ..row(
-                Operation::AlterTopic,
+                OperationId::AlterTopic,
                 Method::PATCH,
                 paths::TOPIC,
                 "Change a topic's retention or add partitions",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             responses: vec![json_response(200, "The bytes of each partition.", of::<TopicSize>())],
             problems: problems(&[&named, &[Code::NotReady]]),
-            ..row(Operation::MeasureTopic, Method::GET, paths::TOPIC_SIZE, "Measure a topic")
+            ..row(OperationId::MeasureTopic, Method::GET, paths::TOPIC_SIZE, "Measure a topic")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             request: json_body(of::<PurgeTopic>(), true),
             responses: vec![json_response(
@@ -203,39 +222,39 @@ fn topics() -> Vec<Endpoint> {
                 &BODY,
                 &ROUTING,
             ]),
-            ..row(Operation::PurgeTopic, Method::POST, paths::PURGE, "Delete messages of a topic")
+            ..row(OperationId::PurgeTopic, Method::POST, paths::PURGE, "Delete messages of a topic")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             responses: vec![no_content(
                 "The topic has been deleted. A new topic with the same name starts empty.",
             )],
             problems: problems(&[&named, &ROUTING]),
-            ..row(Operation::DeleteTopic, Method::DELETE, paths::TOPIC, "Delete a topic")
+            ..row(OperationId::DeleteTopic, Method::DELETE, paths::TOPIC, "Delete a topic")
         },
     ]
 }
 
-fn publishers() -> Vec<Endpoint> {
+fn publishers() -> Vec<Route> {
     vec![
-        Endpoint {
+        Route {
             request: json_body(of::<RegisterPublisher>(), true),
             responses: vec![json_response(200, "Producer ID and epoch of the publisher.", of::<Publisher>())],
             problems: problems(&[&[Code::Fenced, Code::DiskFull, Code::LimitReached], &BODY, &ROUTING]),
-            ..row(Operation::RegisterPublisher, Method::POST, paths::PUBLISHERS, "Register a publisher")
+            ..row(OperationId::RegisterPublisher, Method::POST, paths::PUBLISHERS, "Register a publisher")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_path("publisher", "Name of the publisher.")],
             responses: vec![no_content("The publisher is no longer registered.")],
             problems: problems(&[&[Code::InvalidName], &ROUTING]),
-            ..row(Operation::RemovePublisher, Method::DELETE, paths::PUBLISHER, "Remove a publisher")
+            ..row(OperationId::RemovePublisher, Method::DELETE, paths::PUBLISHER, "Remove a publisher")
         },
     ]
 }
 
-fn cluster() -> Vec<Endpoint> {
+fn cluster() -> Vec<Route> {
     vec![
-        Endpoint {
+        Route {
             parameters: vec![parameter(
                 ParameterLocation::Query,
                 "whole",
@@ -245,9 +264,9 @@ fn cluster() -> Vec<Endpoint> {
             )],
             responses: vec![json_response(200, "Members, slots and edges.", of::<Cluster>())],
             problems: vec![Code::InvalidArgument, Code::NotReady],
-            ..row(Operation::DescribeCluster, Method::GET, paths::CLUSTER, "Describe the hypercube")
+            ..row(OperationId::DescribeCluster, Method::GET, paths::CLUSTER, "Describe the hypercube")
         },
-        Endpoint {
+        Route {
             parameters: vec![
                 in_topic(),
                 parameter(
@@ -276,13 +295,13 @@ fn cluster() -> Vec<Endpoint> {
                 Code::NotReady,
             ],
             ..row(
-                Operation::FindRoute,
+                OperationId::FindRoute,
                 Method::GET,
                 paths::ROUTE,
                 "Show the route to the leader of a partition",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![
                 parameter(
                     ParameterLocation::Query,
@@ -300,33 +319,33 @@ fn cluster() -> Vec<Endpoint> {
             responses: vec![json_response(200, "The planned moves. Nothing is changed.", of::<Plan>())],
             problems: vec![Code::InvalidArgument, Code::TooFewPeers, Code::NotReady],
             ..row(
-                Operation::PlanCluster,
+                OperationId::PlanCluster,
                 Method::GET,
                 paths::PLAN,
                 "Preview replica moves for another number of peers or replicas",
             )
         },
-        Endpoint {
+        Route {
             responses: vec![json_response(200, "The disks of the members that respond.", of::<DiskList>())],
             problems: vec![Code::NotReady],
-            ..row(Operation::ListDisks, Method::GET, paths::DISKS, "List the disks of the peers")
+            ..row(OperationId::ListDisks, Method::GET, paths::DISKS, "List the disks of the peers")
         },
-        Endpoint {
+        Route {
             responses: vec![json_response(
                 200,
                 "The publishes of the last minute, and the last moves.",
                 of::<ClusterLoad>(),
             )],
             problems: vec![Code::NotReady],
-            ..row(Operation::MeasureLoad, Method::GET, paths::LOAD, "Show the load of peers and partitions")
+            ..row(OperationId::MeasureLoad, Method::GET, paths::LOAD, "Show the load of peers and partitions")
         },
     ]
 }
 
-fn peer() -> Vec<Endpoint> {
+fn peer() -> Vec<Route> {
     let own = |doc, schema| vec![SuccessResponse { headers: Vec::new(), ..json_response(200, doc, schema) }];
     vec![
-        Endpoint {
+        Route {
             description: "Administrators and the hypercube's own namespace see all connections. Other clients see those of their \
                           namespace, or with their token.",
             responses: own(
@@ -335,18 +354,18 @@ fn peer() -> Vec<Endpoint> {
             ),
             problems: vec![Code::NotReady],
             ..row(
-                Operation::ListConnections,
+                OperationId::ListConnections,
                 Method::GET,
                 paths::PEER_CONNECTIONS,
                 "List the clients of a peer",
             )
         },
-        Endpoint {
+        Route {
             description: "Only for administrators and the hypercube's own namespace.",
             responses: own("The settings and limits of this peer, without secrets.", of::<PeerSettings>()),
             problems: vec![Code::NotReady],
             ..row(
-                Operation::DescribeSettings,
+                OperationId::DescribeSettings,
                 Method::GET,
                 paths::PEER_SETTINGS,
                 "Show the settings of a peer",
@@ -355,11 +374,11 @@ fn peer() -> Vec<Endpoint> {
     ]
 }
 
-fn access() -> Vec<Endpoint> {
+fn access() -> Vec<Route> {
     let query = |name, doc| parameter(ParameterLocation::Query, name, of::<String>(), doc);
     let required = |parameter| Parameter { required: true, ..parameter };
     vec![
-        Endpoint {
+        Route {
             parameters: vec![
                 required(query("verb", "publish, subscribe, create or delete.")),
                 required(query("topic", "Name of the topic, which need not exist.")),
@@ -373,9 +392,9 @@ fn access() -> Vec<Endpoint> {
                 ..json_response(200, "Whether it is allowed, and by which rule.", of::<AccessDecision>())
             }],
             problems: vec![Code::InvalidName, Code::InvalidArgument, Code::NotReady],
-            ..row(Operation::CheckAccess, Method::GET, paths::ACCESS, "Check a right")
+            ..row(OperationId::CheckAccess, Method::GET, paths::ACCESS, "Check a right")
         },
-        Endpoint {
+        Route {
             description: "For Kafka clients that read their token from a file only as an assertion (RFC 7523). The assertion takes the \
                       place of the header `Authorization`.",
             request: Some(RequestContent { content: vec![(FORM, of::<OauthRequest>())], optional: false }),
@@ -385,7 +404,7 @@ fn access() -> Vec<Endpoint> {
             }],
             problems: vec![Code::InvalidArgument, Code::NotReady],
             ..row(
-                Operation::ExchangeToken,
+                OperationId::ExchangeToken,
                 Method::POST,
                 paths::OAUTH_TOKEN,
                 "Exchange an assertion for a token",
@@ -394,34 +413,34 @@ fn access() -> Vec<Endpoint> {
     ]
 }
 
-fn monitoring() -> Vec<Endpoint> {
+fn monitoring() -> Vec<Route> {
     let plain = |doc, content| SuccessResponse { status: 200, doc, content, headers: Vec::new() };
     vec![
-        Endpoint {
+        Route {
             responses: vec![plain(
                 "The process is running. The state of other peers has no influence.",
                 vec![(media::JSON, of::<Health>())],
             )],
-            ..row(Operation::Health, Method::GET, paths::HEALTH, "Check liveness")
+            ..row(OperationId::Health, Method::GET, paths::HEALTH, "Check liveness")
         },
-        Endpoint {
+        Route {
             responses: vec![plain(
                 "The peer is ready to serve requests.",
                 vec![(media::JSON, of::<Health>())],
             )],
             problems: vec![Code::NotReady, Code::Damaged],
-            ..row(Operation::Ready, Method::GET, paths::READY, "Check readiness")
+            ..row(OperationId::Ready, Method::GET, paths::READY, "Check readiness")
         },
-        Endpoint {
+        Route {
             responses: vec![plain(
                 "Metrics in the Prometheus text format.",
                 vec![(media::PROMETHEUS, of::<String>())],
             )],
-            ..row(Operation::Metrics, Method::GET, paths::METRICS, "Read metrics")
+            ..row(OperationId::Metrics, Method::GET, paths::METRICS, "Read metrics")
         },
-        Endpoint {
+        Route {
             responses: vec![plain("This document.", vec![(media::JSON, object)])],
-            ..row(Operation::OpenApi, Method::GET, paths::OPENAPI, "Read the OpenAPI document")
+            ..row(OperationId::OpenApi, Method::GET, paths::OPENAPI, "Read the OpenAPI document")
         },
     ]
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hcube_api::openapi::{Endpoint, Operation, Port, endpoints};
+use hcube_api::openapi::{OperationId, Port, Route, routes};
 use hcube_api::stream::PROTOCOL;
 use hcube_core::ids::ProducerId;
 use hcube_node::server::{AccessConfig, Config};
@@ -31,8 +31,8 @@ pub enum Required {
     Administration,
 }
 
-fn required(endpoint: &Endpoint) -> Required {
-    use Operation as Op;
+fn required(endpoint: &Route) -> Required {
+    use OperationId as Op;
     match endpoint.operation {
         Op::Health | Op::Ready | Op::Metrics | Op::OpenApi => Required::Nothing,
         // Each batch of a publish stream is checked, and each topic of an atomic publish.
@@ -93,6 +93,7 @@ fn required(endpoint: &Endpoint) -> Required {
         | Op::RemoveToken
         | Op::Block
         | Op::Unblock => Required::Administration,
+        other => panic!("the right for {other:?} is not listed"),
     }
 }
 
@@ -209,12 +210,7 @@ fn authenticated(request: RequestBuilder, token: Option<&String>) -> RequestBuil
     }
 }
 
-fn request(
-    cube: &TestHypercube,
-    vertex: usize,
-    endpoint: &Endpoint,
-    token: Option<&String>,
-) -> RequestBuilder {
+fn request(cube: &TestHypercube, vertex: usize, endpoint: &Route, token: Option<&String>) -> RequestBuilder {
     let names = [
         ("{topic}", "shop.orders"),
         ("{group}", "g"),
@@ -228,16 +224,16 @@ fn request(
         path = path.replace(parameter, value);
     }
     let body = match endpoint.operation {
-        Operation::AlterTopic => r#"{"retention":{}}"#,
-        Operation::RegisterPublisher => r#"{"name":"s"}"#,
-        Operation::RetryDead | Operation::DiscardDead => r#"{"all":true}"#,
-        Operation::AcknowledgeGroup => "{}",
-        Operation::ResetGroup | Operation::ResetKafkaGroup => r#"{"to":"latest"}"#,
-        Operation::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
-        Operation::Publish => "hello",
+        OperationId::AlterTopic => r#"{"retention":{}}"#,
+        OperationId::RegisterPublisher => r#"{"name":"s"}"#,
+        OperationId::RetryDead | OperationId::DiscardDead => r#"{"all":true}"#,
+        OperationId::AcknowledgeGroup => "{}",
+        OperationId::ResetGroup | OperationId::ResetKafkaGroup => r#"{"to":"latest"}"#,
+        OperationId::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
+        OperationId::Publish => "hello",
         _ => "",
     };
-    if endpoint.operation == Operation::CheckAccess {
+    if endpoint.operation == OperationId::CheckAccess {
         path += "?verb=publish&topic=shop.orders";
     }
     let request = match endpoint.port {
@@ -245,8 +241,10 @@ fn request(
         Port::Admin => cube.admin_without_token(vertex, endpoint.method.clone(), &path),
     };
     let request = match endpoint.operation {
-        Operation::PublishStream => request.header("connection", "upgrade").header("upgrade", PROTOCOL),
-        Operation::ExchangeToken => return request.body(format!("assertion={}", token.map_or("", |it| it))),
+        OperationId::PublishStream => request.header("connection", "upgrade").header("upgrade", PROTOCOL),
+        OperationId::ExchangeToken => {
+            return request.body(format!("assertion={}", token.map_or("", |it| it)));
+        }
         _ => request.body(body),
     };
     authenticated(request, token)
@@ -268,14 +266,14 @@ async fn every_endpoint_checks_every_identity() {
     let server = FakeApiServer::new();
     let cube = start(&server).await;
     let mut wrong = Vec::new();
-    for (number, endpoint) in endpoints().iter().enumerate() {
+    for (number, endpoint) in routes().iter().enumerate() {
         for client in clients(&server) {
             let received = send(request(&cube, number % 3, endpoint, client.token.as_ref())).await;
             let code = received.code();
             let refused =
                 Some(&*code).filter(|code| ["unauthorized", "forbidden", "tls-required"].contains(code));
             if refused != expected(required(endpoint), &client) {
-                let Endpoint { operation, .. } = endpoint;
+                let Route { operation, .. } = endpoint;
                 wrong.push(format!(
                     "{operation:?} by {}: {} {}",
                     client.name,
@@ -283,7 +281,7 @@ async fn every_endpoint_checks_every_identity() {
                     received.text()
                 ));
             }
-            if endpoint.operation == Operation::DeleteTopic && refused.is_none() {
+            if endpoint.operation == OperationId::DeleteTopic && refused.is_none() {
                 create_topic(&cube, &server).await;
             }
         }

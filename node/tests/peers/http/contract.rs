@@ -1,14 +1,14 @@
 //! The server matches the OpenAPI documents.
 
-use hcube_api::openapi::{Endpoint, Operation, Port, document, endpoints};
+use hcube_api::openapi::{OperationId, Port, Route, document, routes};
 use hcube_api::stream::PROTOCOL;
 use reqwest::Method;
 
 use crate::harness::{TestHypercube, send};
 
 /// A valid request body for each endpoint.
-fn request_body(endpoint: &Endpoint) -> &'static str {
-    use Operation as Op;
+fn request_body(endpoint: &Route) -> &'static str {
+    use OperationId as Op;
     match endpoint.operation {
         Op::CreateTopic => r#"{"partitions":1}"#,
         Op::AlterTopic => r#"{"retention":{"bytes":1000000}}"#,
@@ -25,19 +25,19 @@ fn request_body(endpoint: &Endpoint) -> &'static str {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_endpoint_is_served_as_documented() {
     let cube = TestHypercube::new(3).await;
-    let mut rows = endpoints();
+    let mut rows = routes();
     rows.retain(|endpoint| endpoint.port == Port::Client);
     // Deletions come last, and that of the topic after that of its group.
-    let order = |endpoint: &Endpoint| {
+    let order = |endpoint: &Route| {
         let is_group = matches!(
             endpoint.operation,
-            Operation::DeleteGroup | Operation::DeleteKafkaGroup | Operation::DeleteKey
+            OperationId::DeleteGroup | OperationId::DeleteKafkaGroup | OperationId::DeleteKey
         );
         endpoint.method == Method::DELETE && !is_group
     };
     rows.sort_by_key(|endpoint| (endpoint.method == Method::DELETE, order(endpoint)));
     for endpoint in &rows {
-        if endpoint.operation == Operation::DescribeKafkaGroup {
+        if endpoint.operation == OperationId::DescribeKafkaGroup {
             // Only Kafka clients create these groups.
             super::kafka::commit(&cube, "t", "g", 0).await;
         }
@@ -47,16 +47,16 @@ async fn every_endpoint_is_served_as_documented() {
             .replace("{group}", "g")
             .replace("{publisher}", "p")
             .replace("{key}", "k");
-        let query = if endpoint.operation == Operation::CheckAccess { "?verb=publish&topic=t" } else { "" };
+        let query = if endpoint.operation == OperationId::CheckAccess { "?verb=publish&topic=t" } else { "" };
         let path = format!("{path}{query}");
         let mut request = cube.request(1, endpoint.method.clone(), &path).body(request_body(endpoint));
-        if endpoint.operation == Operation::Publish {
+        if endpoint.operation == OperationId::Publish {
             request = request.header("hcube-key", "k");
         }
-        if endpoint.operation == Operation::PublishAtomically {
+        if endpoint.operation == OperationId::PublishAtomically {
             request = request.body(r#"{"topic": "t", "value": 1}"#);
         }
-        if endpoint.operation == Operation::PublishStream {
+        if endpoint.operation == OperationId::PublishStream {
             request = request.header("connection", "upgrade").header("upgrade", PROTOCOL);
         }
         let received = send(request).await;
@@ -74,7 +74,7 @@ async fn every_endpoint_is_served_as_documented() {
             assert_eq!((head.status, head.body.len()), (received.status, 0), "HEAD {path}");
         }
     }
-    for endpoint in endpoints().iter().filter(|endpoint| endpoint.port == Port::Admin) {
+    for endpoint in routes().iter().filter(|endpoint| endpoint.port == Port::Admin) {
         // Successful requests are tested in `members`.
         let path = endpoint.path.replace("{topic}", "t").replace("{node_id}", "99").replace("{token}", "ci");
         let received = send(cube.admin(1, endpoint.method.clone(), &path)).await;

@@ -3,8 +3,9 @@
 use http::Method;
 
 use super::super::endpoint::{
-    Endpoint, Operation, Parameter, ParameterLocation, Port, RequestContent, SchemaOf, SuccessResponse, of,
+    Parameter, ParameterLocation, Port, RequestContent, Route, SchemaOf, SuccessResponse, of,
 };
+use super::super::operation::OperationId;
 use super::{BODY, ROUTING, in_path, in_topic, json_body, json_response, parameter, problems, row};
 use crate::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use crate::admin::{
@@ -17,12 +18,12 @@ use crate::json::UuidSchema;
 use crate::load::{Balancing, SetBalancing};
 use crate::{media, paths};
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     [bootstrap(), members(), cluster(), access()].concat()
 }
 
-fn admin_row(operation: Operation, method: Method, path: &'static str, summary: &'static str) -> Endpoint {
-    Endpoint { port: Port::Admin, ..row(operation, method, path, summary) }
+fn admin_row(operation: OperationId, method: Method, path: &'static str, summary: &'static str) -> Route {
+    Route { port: Port::Admin, ..row(operation, method, path, summary) }
 }
 
 /// Responses of this port have no `Hcube-Path`, because its requests are not routed to a slot.
@@ -39,9 +40,9 @@ const CHANGE: [Code; 2] = [Code::WrongCluster, Code::DiskFull];
 /// Problems of all changes of a member.
 const MEMBER: [Code; 2] = [Code::UnknownNode, Code::NodeRetired];
 
-fn bootstrap() -> Vec<Endpoint> {
+fn bootstrap() -> Vec<Route> {
     vec![
-        Endpoint {
+        Route {
             request: json_body(of::<Bootstrap>(), false),
             responses: vec![
                 response(201, "The hypercube has been created.", of::<Bootstrapped>()),
@@ -61,35 +62,35 @@ fn bootstrap() -> Vec<Endpoint> {
                 ],
                 &BODY,
             ]),
-            ..admin_row(Operation::Bootstrap, Method::POST, paths::BOOTSTRAP, "Create a hypercube")
+            ..admin_row(OperationId::Bootstrap, Method::POST, paths::BOOTSTRAP, "Create a hypercube")
         },
-        Endpoint {
+        Route {
             responses: vec![response(
                 200,
                 "Incarnation, cluster ID and node ID of this peer.",
                 of::<PeerIdentity>(),
             )],
-            ..admin_row(Operation::Identity, Method::GET, paths::IDENTITY, "Identify this peer")
+            ..admin_row(OperationId::Identity, Method::GET, paths::IDENTITY, "Identify this peer")
         },
-        Endpoint {
+        Route {
             description: "The bearer token is an invitation, which allows only this request, or the administration token. \
                           `hcube server join` writes the response to files and adds the new server.",
             request: json_body(of::<JoinServer>(), false),
             responses: vec![response(200, "The secrets that all servers share.", of::<ServerSecrets>())],
             problems: problems(&[&[Code::NotReady, Code::Internal], &BODY]),
-            ..admin_row(Operation::Join, Method::POST, paths::JOIN, "Get the secrets for a new server")
+            ..admin_row(OperationId::Join, Method::POST, paths::JOIN, "Get the secrets for a new server")
         },
     ]
 }
 
-fn members() -> Vec<Endpoint> {
+fn members() -> Vec<Route> {
     vec![
-        Endpoint {
+        Route {
             responses: vec![response(200, "The members from the view of this peer.", of::<Members>())],
             problems: vec![Code::NotReady],
-            ..admin_row(Operation::ListMembers, Method::GET, paths::MEMBERS, "List the members")
+            ..admin_row(OperationId::ListMembers, Method::GET, paths::MEMBERS, "List the members")
         },
-        Endpoint {
+        Route {
             request: json_body(of::<AddMember>(), false),
             responses: vec![
                 response(
@@ -114,9 +115,9 @@ fn members() -> Vec<Endpoint> {
                 &BODY,
                 &ROUTING,
             ]),
-            ..admin_row(Operation::AddMember, Method::POST, paths::MEMBERS, "Add or replace a member")
+            ..admin_row(OperationId::AddMember, Method::POST, paths::MEMBERS, "Add or replace a member")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_node()],
             request: json_body(of::<ClusterRef>(), false),
             responses: vec![response(
@@ -131,9 +132,9 @@ fn members() -> Vec<Endpoint> {
                 &BODY,
                 &ROUTING,
             ]),
-            ..admin_row(Operation::DrainMember, Method::POST, paths::DRAIN, "Drain a member")
+            ..admin_row(OperationId::DrainMember, Method::POST, paths::DRAIN, "Drain a member")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_node()],
             request: json_body(of::<ClusterRef>(), false),
             responses: vec![response(
@@ -142,9 +143,9 @@ fn members() -> Vec<Endpoint> {
                 of::<MemberStatus>(),
             )],
             problems: problems(&[&MEMBER, &CHANGE, &BODY, &ROUTING]),
-            ..admin_row(Operation::CancelDrain, Method::POST, paths::CANCEL_DRAIN, "Cancel a drain")
+            ..admin_row(OperationId::CancelDrain, Method::POST, paths::CANCEL_DRAIN, "Cancel a drain")
         },
-        Endpoint {
+        Route {
             parameters: vec![
                 in_node(),
                 Parameter {
@@ -159,15 +160,15 @@ fn members() -> Vec<Endpoint> {
                 &CHANGE,
                 &ROUTING,
             ]),
-            ..admin_row(Operation::RemoveMember, Method::DELETE, paths::MEMBER, "Remove a drained member")
+            ..admin_row(OperationId::RemoveMember, Method::DELETE, paths::MEMBER, "Remove a drained member")
         },
     ]
 }
 
-fn cluster() -> Vec<Endpoint> {
+fn cluster() -> Vec<Route> {
     let patch = || of::<PatchCluster>();
     vec![
-        Endpoint {
+        Route {
             request: Some(RequestContent {
                 content: vec![(media::MERGE_PATCH, patch()), (media::JSON, patch())],
                 optional: false,
@@ -175,13 +176,13 @@ fn cluster() -> Vec<Endpoint> {
             responses: vec![response(200, "Progress of replica moves after the change.", of::<Rebalance>())],
             problems: problems(&[&[Code::TooFewPeers], &CHANGE, &BODY, &ROUTING]),
             ..admin_row(
-                Operation::AlterCluster,
+                OperationId::AlterCluster,
                 Method::PATCH,
                 paths::CLUSTER,
                 "Change the replication factor, or pause replica moves",
             )
         },
-        Endpoint {
+        Route {
             request: json_body(of::<UnsafeRecover>(), false),
             responses: vec![response(200, "The data losses that the recovery caused.", of::<Recovered>())],
             problems: problems(&[
@@ -199,40 +200,40 @@ fn cluster() -> Vec<Endpoint> {
                 &ROUTING,
             ]),
             ..admin_row(
-                Operation::UnsafeRecover,
+                OperationId::UnsafeRecover,
                 Method::POST,
                 paths::UNSAFE_RECOVER,
                 "Recover slots or metadata after the permanent loss of a majority",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             request: json_body(of::<SetReadReplicas>(), false),
             responses: vec![response(200, "The new desired number of read replicas.", of::<ReadReplicas>())],
             problems: problems(&[&[Code::InvalidName, Code::UnknownTopic], &CHANGE, &BODY, &ROUTING]),
             ..admin_row(
-                Operation::SetReadReplicas,
+                OperationId::SetReadReplicas,
                 Method::PUT,
                 paths::READ_REPLICAS,
                 "Set the number of read replicas of a topic",
             )
         },
-        Endpoint {
+        Route {
             responses: vec![response(200, "Whether it is on, and its last moves.", of::<Balancing>())],
             problems: vec![Code::NotReady],
             ..admin_row(
-                Operation::DescribeBalancing,
+                OperationId::DescribeBalancing,
                 Method::GET,
                 paths::BALANCING,
                 "Describe balancing by load",
             )
         },
-        Endpoint {
+        Route {
             request: json_body(of::<SetBalancing>(), false),
             responses: vec![response(200, "The new state.", of::<Balancing>())],
             problems: problems(&[&CHANGE, &BODY, &ROUTING]),
             ..admin_row(
-                Operation::SetBalancing,
+                OperationId::SetBalancing,
                 Method::PUT,
                 paths::BALANCING,
                 "Turn balancing by load on or off",
@@ -241,53 +242,53 @@ fn cluster() -> Vec<Endpoint> {
     ]
 }
 
-fn access() -> Vec<Endpoint> {
+fn access() -> Vec<Route> {
     let rules = |doc| response(200, doc, of::<AccessRules>());
     let change = |further: &[Code]| problems(&[&[Code::DiskFull, Code::LimitReached], further, &ROUTING]);
     let in_token = || in_path("token", "Name of the token.");
     vec![
-        Endpoint {
+        Route {
             responses: vec![rules("The access rules that this peer applies.")],
             problems: vec![Code::NotReady],
-            ..admin_row(Operation::ListAccess, Method::GET, paths::ACCESS, "List the access rules")
+            ..admin_row(OperationId::ListAccess, Method::GET, paths::ACCESS, "List the access rules")
         },
-        Endpoint {
+        Route {
             request: json_body(of::<AccessPolicy>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&BODY),
             ..admin_row(
-                Operation::SetAccessPolicy,
+                OperationId::SetAccessPolicy,
                 Method::PUT,
                 paths::ACCESS,
                 "Replace the admitted namespaces and all grants",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![in_token()],
             request: json_body(of::<PutToken>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&[&BODY[..], &[Code::InvalidName]].concat()),
-            ..admin_row(Operation::PutToken, Method::PUT, paths::TOKEN, "Create or replace a static token")
+            ..admin_row(OperationId::PutToken, Method::PUT, paths::TOKEN, "Create or replace a static token")
         },
-        Endpoint {
+        Route {
             parameters: vec![in_token()],
             responses: vec![rules("The access rules after the change.")],
             problems: change(&[Code::InvalidName]),
-            ..admin_row(Operation::RemoveToken, Method::DELETE, paths::TOKEN, "Revoke a static token")
+            ..admin_row(OperationId::RemoveToken, Method::DELETE, paths::TOKEN, "Revoke a static token")
         },
-        Endpoint {
+        Route {
             request: json_body(of::<BlockIdentity>(), false),
             responses: vec![rules(
                 "The access rules after the change. The identity can no longer do anything.",
             )],
             problems: change(&BODY),
-            ..admin_row(Operation::Block, Method::POST, paths::BLOCK, "Block an identity")
+            ..admin_row(OperationId::Block, Method::POST, paths::BLOCK, "Block an identity")
         },
-        Endpoint {
+        Route {
             request: json_body(of::<BlockIdentity>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&BODY),
-            ..admin_row(Operation::Unblock, Method::POST, paths::UNBLOCK, "Remove the block of an identity")
+            ..admin_row(OperationId::Unblock, Method::POST, paths::UNBLOCK, "Remove the block of an identity")
         },
     ]
 }

@@ -2,7 +2,8 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, SuccessResponse, of};
+use super::super::endpoint::{Route, SuccessResponse, of};
+use super::super::operation::OperationId;
 use super::{
     BODY, ROUTING, binary, in_path, in_topic, json_body, json_response, no_content, path_header, problems,
     row,
@@ -18,10 +19,10 @@ use crate::{media, paths};
 const NAMED: [Code; 3] = [Code::InvalidName, Code::UnknownTopic, Code::UnknownGroup];
 const CHANGE: [Code; 4] = [Code::DiskFull, Code::LimitReached, Code::UnknownPartition, Code::InvalidCursor];
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     let group = || vec![in_topic(), in_path("group", "Name of the consumer group.")];
     let described = |doc| vec![json_response(200, doc, of::<GroupDescription>())];
-    let dead = |operation, path, summary| Endpoint {
+    let dead = |operation, path, summary| Route {
         parameters: group(),
         request: json_body(of::<SelectDead>(), false),
         responses: described("The group after the change."),
@@ -29,13 +30,13 @@ pub(super) fn rows() -> Vec<Endpoint> {
         ..row(operation, Method::POST, path, summary)
     };
     vec![
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             responses: vec![json_response(200, "The groups, with their lag.", of::<GroupList>())],
             problems: problems(&[&[Code::InvalidName, Code::UnknownTopic], &ROUTING]),
-            ..row(Operation::ListGroups, Method::GET, paths::GROUPS, "List the consumer groups of a topic")
+            ..row(OperationId::ListGroups, Method::GET, paths::GROUPS, "List the consumer groups of a topic")
         },
-        Endpoint {
+        Route {
             parameters: group(),
             request: json_body(of::<PutGroup>(), true),
             responses: vec![
@@ -44,25 +45,25 @@ pub(super) fn rows() -> Vec<Endpoint> {
             ],
             problems: problems(&[&NAMED, &[Code::GroupExists], &CHANGE, &BODY, &ROUTING]),
             ..row(
-                Operation::PutGroup,
+                OperationId::PutGroup,
                 Method::PUT,
                 paths::GROUP,
                 "Create a consumer group, or change its settings",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             responses: described("The settings of the group, and how far it is behind."),
             problems: problems(&[&NAMED, &ROUTING]),
-            ..row(Operation::DescribeGroup, Method::GET, paths::GROUP, "Describe a consumer group")
+            ..row(OperationId::DescribeGroup, Method::GET, paths::GROUP, "Describe a consumer group")
         },
-        Endpoint {
+        Route {
             parameters: group(),
             responses: vec![no_content("The group and its progress have been deleted. The messages remain.")],
             problems: problems(&[&NAMED, &ROUTING]),
-            ..row(Operation::DeleteGroup, Method::DELETE, paths::GROUP, "Delete a consumer group")
+            ..row(OperationId::DeleteGroup, Method::DELETE, paths::GROUP, "Delete a consumer group")
         },
-        Endpoint {
+        Route {
             parameters: group(),
             request: json_body(of::<PullGroup>(), true),
             responses: vec![SuccessResponse {
@@ -81,52 +82,52 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 &ROUTING,
             ]),
             ..row(
-                Operation::PullGroup,
+                OperationId::PullGroup,
                 Method::POST,
                 paths::GROUP_PULL,
                 "Receive messages as a consumer of a group",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             request: json_body(of::<GroupAcks>(), false),
             responses: vec![json_response(200, "The outcomes are stored.", of::<GroupAcksResponse>())],
             problems: problems(&[&NAMED, &CHANGE, &BODY, &ROUTING]),
-            ..row(Operation::AcknowledgeGroup, Method::POST, paths::GROUP_ACKS, "Acknowledge messages")
+            ..row(OperationId::AcknowledgeGroup, Method::POST, paths::GROUP_ACKS, "Acknowledge messages")
         },
-        Endpoint {
+        Route {
             description: "In an ordered group, the first of them blocks its partition. Below feature level 3, the response is \
                 `not-ready`.",
             parameters: group(),
             responses: vec![json_response(200, "The oldest open deliveries.", of::<DeliveryList>())],
             problems: problems(&[&NAMED, &ROUTING]),
             ..row(
-                Operation::ListDeliveries,
+                OperationId::ListDeliveries,
                 Method::GET,
                 paths::GROUP_DELIVERIES,
                 "List the messages that are in flight or wait for a retry",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             responses: vec![json_response(200, "The oldest dead messages.", of::<DeadMessages>())],
             problems: problems(&[&NAMED, &[Code::Damaged], &ROUTING]),
             ..row(
-                Operation::ListDead,
+                OperationId::ListDead,
                 Method::GET,
                 paths::GROUP_DEAD,
                 "List the messages that a group has given up",
             )
         },
-        dead(Operation::RetryDead, paths::GROUP_DEAD_RETRY, "Deliver dead messages again"),
-        dead(Operation::DiscardDead, paths::GROUP_DEAD_DISCARD, "Remove dead messages from the list"),
-        Endpoint {
+        dead(OperationId::RetryDead, paths::GROUP_DEAD_RETRY, "Deliver dead messages again"),
+        dead(OperationId::DiscardDead, paths::GROUP_DEAD_DISCARD, "Remove dead messages from the list"),
+        Route {
             parameters: group(),
             request: json_body(of::<ResetGroup>(), false),
             responses: described("The group after the change."),
             problems: problems(&[&NAMED, &[Code::OffsetOutOfRange], &CHANGE, &BODY, &ROUTING]),
             ..row(
-                Operation::ResetGroup,
+                OperationId::ResetGroup,
                 Method::POST,
                 paths::GROUP_RESET,
                 "Move a consumer group to another position",

@@ -2,7 +2,8 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, Parameter, ParameterLocation, of};
+use super::super::endpoint::{Parameter, ParameterLocation, Route, of};
+use super::super::operation::OperationId;
 use super::{
     BODY, ROUTING, in_path, in_topic, json_body, json_response, no_content, parameter, problems, row,
 };
@@ -14,7 +15,7 @@ use crate::paths;
 
 const NAMED: [Code; 3] = [Code::InvalidName, Code::UnknownTopic, Code::UnknownGroup];
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     let doc = "The `group.id` of the consumer group, which is any text, or its alias.";
     let group = || vec![in_topic(), Parameter { schema: of::<String>(), ..in_path("group", doc) }];
     let described = |doc| vec![json_response(200, doc, of::<KafkaGroupDescription>())];
@@ -27,7 +28,7 @@ pub(super) fn rows() -> Vec<Endpoint> {
         )
     };
     vec![
-        Endpoint {
+        Route {
             parameters: vec![of_topic()],
             responses: vec![json_response(
                 200,
@@ -36,24 +37,24 @@ pub(super) fn rows() -> Vec<Endpoint> {
             )],
             problems: problems(&[&[Code::InvalidName, Code::InvalidArgument, Code::UnknownTopic], &ROUTING]),
             ..row(
-                Operation::ListKafkaGroups,
+                OperationId::ListKafkaGroups,
                 Method::GET,
                 paths::KAFKA_GROUPS,
                 "List the consumer groups of Kafka clients",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             responses: described("The committed offsets of the group, and how far it is behind."),
             problems: problems(&[&NAMED, &ROUTING]),
             ..row(
-                Operation::DescribeKafkaGroup,
+                OperationId::DescribeKafkaGroup,
                 Method::GET,
                 paths::KAFKA_GROUP,
                 "Describe a consumer group of Kafka clients",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             request: json_body(of::<ResetGroup>(), false),
             responses: described("The group after the change."),
@@ -65,26 +66,26 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 &ROUTING,
             ]),
             ..row(
-                Operation::ResetKafkaGroup,
+                OperationId::ResetKafkaGroup,
                 Method::POST,
                 paths::KAFKA_GROUP_RESET,
                 "Move a consumer group of Kafka clients to another position",
             )
         },
-        Endpoint {
+        Route {
             parameters: group(),
             responses: vec![no_content(
                 "The committed offsets of the group in this topic have been deleted. Those in other topics remain.",
             )],
             problems: problems(&[&NAMED, &[Code::NotEmpty, Code::DiskFull], &ROUTING]),
             ..row(
-                Operation::DeleteKafkaGroup,
+                OperationId::DeleteKafkaGroup,
                 Method::DELETE,
                 paths::KAFKA_GROUP,
                 "Delete a consumer group of Kafka clients",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![of_topic()],
             responses: vec![json_response(
                 200,
@@ -93,13 +94,13 @@ pub(super) fn rows() -> Vec<Endpoint> {
             )],
             problems: problems(&[&[Code::InvalidName, Code::InvalidArgument, Code::UnknownTopic], &ROUTING]),
             ..row(
-                Operation::ListKafkaCommits,
+                OperationId::ListKafkaCommits,
                 Method::GET,
                 paths::KAFKA_COMMITS,
                 "List the commits of Kafka clients",
             )
         },
-        Endpoint {
+        Route {
             parameters: vec![in_topic()],
             request: json_body(of::<KafkaGroupCommits>(), false),
             responses: vec![no_content("The commits are stored. The group was created if it did not exist.")],
@@ -110,7 +111,7 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 &ROUTING,
             ]),
             ..row(
-                Operation::StoreKafkaCommits,
+                OperationId::StoreKafkaCommits,
                 Method::POST,
                 paths::KAFKA_COMMIT,
                 "Commit offsets for a consumer group of Kafka clients that has no members",

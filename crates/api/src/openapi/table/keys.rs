@@ -2,7 +2,8 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, Parameter, ParameterLocation, of};
+use super::super::endpoint::{Parameter, ParameterLocation, Route, of};
+use super::super::operation::OperationId;
 use super::{ROUTING, in_path, in_topic, json_response, parameter, problems, row};
 use crate::error::Code;
 use crate::keys::KeysPage;
@@ -12,7 +13,7 @@ use crate::{media, paths};
 const NAMED: [Code; 4] =
     [Code::InvalidName, Code::UnknownTopic, Code::UnknownPartition, Code::InvalidArgument];
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     let query = |name, schema, doc| parameter(ParameterLocation::Query, name, schema, doc);
     let encoding = || {
         query(
@@ -38,7 +39,7 @@ pub(super) fn rows() -> Vec<Endpoint> {
         json_response(200, "A page of the current values, or the events of a watch.", of::<KeysPage>());
     page.content.push((media::EVENT_STREAM, of::<MessageBody>()));
     vec![
-        Endpoint {
+        Route {
             description: "With `Accept: text/event-stream`, the response is a watch. It sends all stored messages with a matching key, then \
                           the event `caught-up`, then each new one. A message with the header `hcube-null-value` deletes its key. If a \
                           watch falls behind by more than `delete.retention.ms`, it ends with the problem `offset-out-of-range` and the \
@@ -65,17 +66,17 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 &[Code::InvalidCursor, Code::OffsetOutOfRange, Code::NotAcceptable, Code::LimitReached],
                 &ROUTING,
             ]),
-            ..row(Operation::ListKeys, Method::GET, paths::KEYS, "List the current values, or watch them")
+            ..row(OperationId::ListKeys, Method::GET, paths::KEYS, "List the current values, or watch them")
         },
-        Endpoint {
+        Route {
             description: "The read sees every publish that was acknowledged before it. A key without a value gets the problem `not-found` \
                           with the reason `unknown-key`.",
             parameters: key(),
             responses: vec![json_response(200, "The latest message with this key.", of::<MessageBody>())],
             problems: problems(&[&NAMED, &[Code::NotFound, Code::LimitReached], &ROUTING]),
-            ..row(Operation::GetKey, Method::GET, paths::KEY, "Read the current value of a key")
+            ..row(OperationId::GetKey, Method::GET, paths::KEY, "Read the current value of a key")
         },
-        Endpoint {
+        Route {
             parameters: key(),
             responses: vec![json_response(
                 200,
@@ -83,7 +84,7 @@ pub(super) fn rows() -> Vec<Endpoint> {
                 of::<PublishAck>(),
             )],
             problems: problems(&[&NAMED, &[Code::DiskFull, Code::PublishUnknown], &ROUTING]),
-            ..row(Operation::DeleteKey, Method::DELETE, paths::KEY, "Delete a key")
+            ..row(OperationId::DeleteKey, Method::DELETE, paths::KEY, "Delete a key")
         },
     ]
 }

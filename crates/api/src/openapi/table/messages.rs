@@ -2,7 +2,8 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, ParameterLocation, RequestContent, SuccessResponse, of};
+use super::super::endpoint::{ParameterLocation, RequestContent, Route, SuccessResponse, of};
+use super::super::operation::OperationId;
 use super::{binary, in_topic, object, parameter, path_header, row};
 use crate::error::Code;
 use crate::json::UuidSchema;
@@ -10,13 +11,13 @@ use crate::label::Label;
 use crate::messages::{BatchAck, IncomingMessage, MessageBody, PublishAck, PullResponse};
 use crate::{media, paths};
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     vec![publish(), publish_stream(), pull()]
 }
 
-fn publish() -> Endpoint {
+fn publish() -> Route {
     let header = |name, schema, doc| parameter(ParameterLocation::Header, name, schema, doc);
-    Endpoint {
+    Route {
         description: "A body is one message, which is stored unchanged together with its Content-Type. Only \
                       application/x-ndjson, with its other names such as application/jsonl, and \
                       application/vnd.hcube.batch contain several messages. The HTTP header `Hcube-Header-NAME` sets the \
@@ -101,12 +102,12 @@ fn publish() -> Endpoint {
             Code::NotReady,
             Code::PublishUnknown,
         ],
-        ..row(Operation::Publish, Method::POST, paths::MESSAGES, "Publish a message or a batch")
+        ..row(OperationId::Publish, Method::POST, paths::MESSAGES, "Publish a message or a batch")
     }
 }
 
-fn publish_stream() -> Endpoint {
-    Endpoint {
+fn publish_stream() -> Route {
+    Route {
         parameters: vec![parameter(
             ParameterLocation::Header,
             "Upgrade",
@@ -120,13 +121,13 @@ fn publish_stream() -> Endpoint {
             headers: vec![("Upgrade", "hcube-publish")],
         }],
         problems: vec![Code::InvalidArgument, Code::NotReady],
-        ..row(Operation::PublishStream, Method::GET, paths::PUBLISH, "Publish batches over one connection")
+        ..row(OperationId::PublishStream, Method::GET, paths::PUBLISH, "Publish batches over one connection")
     }
 }
 
-fn pull() -> Endpoint {
+fn pull() -> Route {
     let query = |name, schema, doc| parameter(ParameterLocation::Query, name, schema, doc);
-    Endpoint {
+    Route {
         parameters: vec![
             in_topic(),
             query("partition", of::<u16>(), "Partition to read. Defaults to all."),
@@ -212,6 +213,6 @@ fn pull() -> Endpoint {
             Code::NotReady,
             Code::Timeout,
         ],
-        ..row(Operation::Pull, Method::GET, paths::MESSAGES, "Pull messages, or subscribe to them")
+        ..row(OperationId::Pull, Method::GET, paths::MESSAGES, "Pull messages, or subscribe to them")
     }
 }

@@ -2,7 +2,8 @@
 
 use http::Method;
 
-use super::super::endpoint::{Endpoint, Operation, ParameterLocation, RequestContent, of};
+use super::super::endpoint::{ParameterLocation, RequestContent, Route, of};
+use super::super::operation::OperationId;
 use super::{ROUTING, json_response, parameter, problems, row};
 use crate::error::Code;
 use crate::json::NameSchema;
@@ -23,10 +24,10 @@ const PUBLISH: [Code; 10] = [
     Code::PublishUnknown,
 ];
 
-pub(super) fn rows() -> Vec<Endpoint> {
+pub(super) fn rows() -> Vec<Route> {
     let query = |name, schema, doc| parameter(ParameterLocation::Query, name, schema, doc);
     vec![
-        Endpoint {
+        Route {
             parameters: vec![
                 query(
                     "topic",
@@ -51,17 +52,17 @@ pub(super) fn rows() -> Vec<Endpoint> {
             responses: vec![json_response(200, "All messages are committed.", of::<AtomicAck>())],
             problems: problems(&[&PUBLISH, &ROUTING]),
             ..row(
-                Operation::PublishAtomically,
+                OperationId::PublishAtomically,
                 Method::POST,
                 paths::PUBLISH,
                 "Publish to several topics, all or nothing",
             )
         },
-        Endpoint {
+        Route {
             responses: vec![json_response(200, "Those of the client's namespace.", of::<TransactionList>())],
             problems: problems(&[&ROUTING]),
             ..row(
-                Operation::ListTransactions,
+                OperationId::ListTransactions,
                 Method::GET,
                 paths::TRANSACTIONS,
                 "List the transactions that have not ended",
