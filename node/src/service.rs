@@ -11,6 +11,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster_view;
 pub(crate) mod compaction;
 pub(crate) mod connection;
+pub(crate) mod cut;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod feed;

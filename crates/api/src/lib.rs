@@ -8,6 +8,7 @@ pub mod access;
 pub mod admin;
 pub mod cluster;
 pub mod cursor;
+pub mod cut;
 pub mod error;
 pub mod groups;
 pub mod headers;

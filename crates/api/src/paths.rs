@@ -15,6 +15,10 @@ pub const TOPIC_SIZE: &str = "/v1/topics/{topic}/size";
 pub const PURGE: &str = "/v1/topics/{topic}/purge";
 /// The transactions that have not ended.
 pub const TRANSACTIONS: &str = "/v1/transactions";
+/// Aborts an open transaction.
+pub const ABORT_TRANSACTION: &str = "/v1/transactions/abort";
+/// The ends of some topics at one moment.
+pub const CUT: &str = "/v1/cut";
 /// Publish stream, and the atomic publish.
 pub const PUBLISH: &str = "/v1/publish";
 /// Registers a publisher.

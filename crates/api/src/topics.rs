@@ -210,7 +210,7 @@ pub struct Partition {
     pub replicas: Vec<ReplicaInfo>,
     /// Offset of the earliest stored message; null if no replica responded.
     pub start_offset: Option<u64>,
-    /// Offset after the last committed message; null if no replica responded.
+    /// Offset after the last message that readers can receive; null if no replica responded. Others may wait behind a transaction.
     pub high_watermark: Option<u64>,
 }
 

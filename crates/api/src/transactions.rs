@@ -159,6 +159,23 @@ pub struct TransactionList {
     pub silent_slots: Vec<u16>,
 }
 
+/// Body of `POST /v1/transactions/abort`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AbortTransaction {
+    /// The transactional ID, as in the list of transactions.
+    pub id: String,
+}
+
+/// Response to `POST /v1/transactions/abort`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AbortOutcome {
+    /// False if the ID had no open transaction. Its last one may have been committed.
+    pub aborted: bool,
+}
+
 /// How far a transaction is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -56,6 +56,8 @@ pub enum SlotCommand {
         partition: PartitionId,
         /// The new first offset.
         offset: u64,
+        /// With them, the tag is 13. From [`hcube_core::feature::MESSAGE_COUNTS`] on, and encoded with postcard.
+        messages: Option<DeletedMessages>,
     },
     /// Tag 5: changes the progress of a consumer group.
     Consume {
@@ -82,6 +84,15 @@ pub enum SlotCommand {
     Compact { partition: PartitionId, decision: CompactionDecision },
     /// Tag 12, from [`hcube_core::feature::TRANSACTIONS`] on. Encoded with postcard.
     Transaction(TransactionCommand),
+}
+
+/// The messages among deleted offsets. The leader counts them, because replicas differ in their holes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedMessages {
+    /// None of them is at this offset or a later one.
+    pub end: u64,
+    /// How many of them each group has not finished.
+    pub unfinished: Vec<(ConsumerGroupId, u64)>,
 }
 
 /// How far the leader has decided to compact a partition, see [`crate::slot::CompactionState`].
@@ -216,10 +227,13 @@ impl SlotCommand {
                 out.u128(topic.0);
                 out.u64(*version);
             }
-            Self::LogStart { partition, offset } => {
-                out.u8(4);
+            Self::LogStart { partition, offset, messages } => {
+                out.u8(if messages.is_some() { 13 } else { 4 });
                 write_partition(&mut out, *partition);
                 out.u64(*offset);
+                if let Some(messages) = messages {
+                    out = postcard::to_extend(messages, out).expect("counts can be encoded");
+                }
             }
             Self::Consume { partition, group, rules, time_ms, changes } => {
                 out.u8(5);
@@ -295,7 +309,11 @@ impl SlotCommand {
                 topic: TopicId(reader.u128("topic id")?),
                 version: reader.u64("topics version")?,
             },
-            4 => Self::LogStart { partition: read_partition(&mut reader)?, offset: reader.u64("log start")? },
+            4 => Self::LogStart {
+                partition: read_partition(&mut reader)?,
+                offset: reader.u64("log start")?,
+                messages: None,
+            },
             5 => return read_consume(reader),
             6 => Self::RegisterPublisher {
                 name: read_name(&mut reader)?,
@@ -322,6 +340,13 @@ impl SlotCommand {
             12 => {
                 let command = postcard::from_bytes(&reader.rest());
                 return command.map(Self::Transaction).map_err(|_| DecodeError::Invalid("transaction"));
+            }
+            13 => {
+                let partition = read_partition(&mut reader)?;
+                let offset = reader.u64("log start")?;
+                let messages = postcard::from_bytes(&reader.rest())
+                    .map_err(|_| DecodeError::Invalid("deleted messages"))?;
+                return Ok(Self::LogStart { partition, offset, messages: Some(messages) });
             }
             tag => return Err(DecodeError::Unknown { what: "slot command", value: tag.into() }),
         };
@@ -395,7 +420,8 @@ mod tests {
                 SlotCommand::Transaction(TransactionCommand::Discard { partition, id }),
                 SlotCommand::Open { partition, version: number },
                 SlotCommand::Close { topic: TopicId(topic), version: number },
-                SlotCommand::LogStart { partition, offset: number },
+                SlotCommand::LogStart { partition, offset: number, messages: None },
+                SlotCommand::LogStart { partition, offset: 1, messages: Some(DeletedMessages { end: number, unfinished: vec![(ConsumerGroupId(2), 3)] }) },
                 SlotCommand::Consume {
                     partition,
                     group: ConsumerGroupId(number),

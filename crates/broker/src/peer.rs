@@ -18,6 +18,7 @@ mod call;
 mod calls;
 mod clock;
 mod coalesce;
+mod commit_pause;
 mod compaction;
 mod conf_step;
 mod consumer_groups;

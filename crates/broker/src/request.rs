@@ -14,6 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hcube_core::access::AccessChange;
 use hcube_core::consumer_group::GroupSettings;
+use hcube_core::ends::VisibleEnd;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::meta::{Annotations, Change, Changed, Meta, TopicUpdate};
 use hcube_core::record::Batch;
@@ -23,12 +24,12 @@ use serde::{Deserialize, Serialize};
 use crate::command::{GroupChange, PartitionId, PreviousRegistration};
 use crate::recovery::MetadataStatus;
 use crate::slot::{
-    CompactionMarks, CompactionState, OpenTransaction, ProducerView, PublisherRegistration, TimeSpan,
-    TransactionalIdState,
+    CompactionMarks, CompactionState, OpenTransaction, PartitionEnds, ProducerView, PublisherRegistration,
+    Tally, TimeSpan, TransactionalIdState,
 };
 use crate::transaction::{
-    IsolatedEnds, Isolation, TransactionAnswer, TransactionChange, TransactionEnd, TransactionQuery,
-    TransactionalId,
+    IsolatedEnds, Isolation, PauseTicket, TransactionAnswer, TransactionChange, TransactionEnd,
+    TransactionQuery, TransactionalId,
 };
 
 pub use error::Error;
@@ -262,6 +263,22 @@ pub enum Request {
     NodeLoad {
         node: NodeId,
     },
+    /// Holds back the commits of the transactions that write to these topics. This and the next two need [`hcube_core::feature::CUTS`].
+    PauseCommits {
+        slot: Slot,
+        /// A random number.
+        pause: u64,
+        topics: Vec<TopicId>,
+    },
+    ResumeCommits {
+        slot: Slot,
+        pause: u64,
+    },
+    /// Returns both ends of some partitions of a slot.
+    SlotEnds {
+        slot: Slot,
+        partitions: Vec<PartitionId>,
+    },
 }
 
 /// Which peer can handle a request.
@@ -307,9 +324,12 @@ impl Request {
             // Batches of a producer are deduplicated, but the first response may still arrive. Only the publisher may
             // retry.
             Self::Publish { .. } | Self::PublishInTransaction(_) => write("publish"),
-            // A late retry would fence the next producer, or end the next transaction.
+            // A late retry would fence the next producer, end the next transaction, or report that it has aborted none.
             Self::Transact {
-                change: TransactionChange::Init { .. } | TransactionChange::Decide { fresh: None, .. },
+                change:
+                    TransactionChange::Init { .. }
+                    | TransactionChange::Expire { .. }
+                    | TransactionChange::Decide { fresh: None, .. },
                 ..
             } => write("transact"),
             Self::Transact { .. } => idempotent_write("transact"),
@@ -324,7 +344,8 @@ impl Request {
             Self::Describe { .. } => read("describe", Route::Leader),
             Self::DescribeCompaction { .. } => read("describe-compaction", Route::Leader),
             Self::TimeIndex { .. } => read("time-index", Route::Leader),
-            Self::SlotOffsets { .. } => read("slot-offsets", Route::Leader),
+            Self::PauseCommits { .. } | Self::ResumeCommits { .. } => read("pause-commits", Route::Leader),
+            Self::SlotOffsets { .. } | Self::SlotEnds { .. } => read("slot-offsets", Route::Leader),
             // A retry would take another epoch and fence the first one.
             Self::RegisterPublisher { .. } => write("register-publisher"),
             Self::UnregisterPublisher { .. } => write("unregister-publisher"),
@@ -400,7 +421,11 @@ impl Request {
                 slot_of_client(name, meta.slots).into()
             }
             Self::FetchRecords { shard, .. } => *shard,
-            Self::SlotOffsets { slot, .. } | Self::ListTransactions { slot, .. } => (*slot).into(),
+            Self::SlotOffsets { slot, .. }
+            | Self::SlotEnds { slot, .. }
+            | Self::PauseCommits { slot, .. }
+            | Self::ResumeCommits { slot, .. }
+            | Self::ListTransactions { slot, .. } => (*slot).into(),
             Self::Transact { id, .. } | Self::QueryTransaction { id, .. } => id.slot(meta.slots).into(),
             Self::PublishInTransaction(publish) => {
                 slot_of(&publish.topic.name, publish.partition, meta.slots).into()
@@ -446,7 +471,10 @@ impl Request {
             Self::Coordinate { body, .. } => 256 + body.len(),
             Self::ChangeAccess(change) => 256 + change.encoded_bytes(),
             Self::Consume(consume) => 256 + consume.changes.len() * size_of::<GroupChange>(),
-            Self::SlotOffsets { partitions, .. } => 256 + partitions.len() * size_of::<PartitionId>(),
+            Self::PauseCommits { topics, .. } => 256 + size_of_val(&topics[..]),
+            Self::SlotOffsets { partitions, .. } | Self::SlotEnds { partitions, .. } => {
+                256 + partitions.len() * size_of::<PartitionId>()
+            }
             _ => 256,
         }
     }
@@ -495,8 +523,7 @@ pub enum Answer {
     Partition {
         /// The first offset that is not deleted.
         log_start: u64,
-        /// Where the partition ends for hcube's own readers.
-        high_watermark: u64,
+        high_watermark: VisibleEnd,
         /// Size of the batches.
         bytes: u64,
         leader: NodeId,
@@ -554,6 +581,20 @@ pub enum Answer {
         producers: Vec<ProducerView>,
     },
     NodeLoad(hcube_core::load::LoadReport),
+    /// `None` if the pause has ended early.
+    Pause(Option<PauseTicket>),
+    SlotEnds(Vec<PartitionEnds>),
+    /// Replaces [`Self::Compaction`] from [`hcube_core::feature::MESSAGE_COUNTS`] on.
+    Tally(Box<Tally>),
+    /// Replaces [`Self::Group`] from that level on, if its lag is an estimate.
+    EstimatedGroup {
+        position: GroupPosition,
+        dead: Vec<DeadRun>,
+        /// All messages from this offset on are unfinished.
+        unread_from: u64,
+        /// The lag before that offset.
+        lag_before: u64,
+    },
 }
 
 impl Answer {

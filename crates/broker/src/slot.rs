@@ -5,6 +5,7 @@
 
 mod aborted;
 mod compaction;
+mod counts;
 mod idle_producers;
 mod marks;
 mod open_transactions;
@@ -30,7 +31,8 @@ use crate::command::{PartitionId, SlotCommand};
 use crate::transaction::TransactionMark;
 
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
-pub use compaction::{COUNTED_BYTES_MAX, DecisionTime};
+pub use compaction::DecisionTime;
+pub use counts::{COUNTED_BYTES_MAX, MessageCount, PartitionEnds, Tally};
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
 pub use open_transactions::OpenTransaction;
 pub use partition::{Chunk, ChunkLocation, PartitionState};
@@ -164,8 +166,8 @@ impl SlotStateMachine {
                 self.count_producers();
                 Applied::Done
             }
-            SlotCommand::LogStart { partition, offset } => {
-                self.change_partition(*partition, |state| state.truncate_below(*offset))
+            SlotCommand::LogStart { partition, offset, messages } => {
+                self.change_partition(*partition, |state| state.truncate_below(*offset, messages.as_ref()))
             }
             SlotCommand::Compact { partition, decision } => self.change_partition(*partition, |state| {
                 let next_offset = state.next_offset();

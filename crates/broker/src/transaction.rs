@@ -98,7 +98,7 @@ pub enum TransactionChange {
     /// Commits or aborts. With `fresh`, as in KIP-890, it also returns the next producer, so that no late request of this transaction
     /// can reach the next one.
     Decide { producer: ProducerEpoch, commits: bool, fresh: Option<ProducerEpoch> },
-    /// From the leader: aborts a transaction whose time is up, and fences its producer.
+    /// Aborts a transaction because its time is up, or for an administrator, and fences its producer. Returns nothing if it is not open.
     Expire { serial: Serial, fresh: ProducerEpoch },
     /// From the leader: all participants have the outcome.
     Complete { serial: Serial },
@@ -213,6 +213,8 @@ pub enum Isolation {
     Uncommitted,
     /// Committed and open ones, for reads by key. A response may end with a hole.
     Unaborted,
+    /// Committed ones, also behind open transactions, whose records look like holes. From [`hcube_core::feature::CUTS`] on.
+    Settled,
 }
 
 /// Where a partition with transactions ends for Kafka's readers.
@@ -220,4 +222,12 @@ pub enum Isolation {
 pub struct IsolatedEnds {
     pub committed: u64,
     pub uncommitted: u64,
+}
+
+/// Identifies a pause of commits at one leader. If its beginning and its end return the same one, it was not interrupted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PauseTicket {
+    pub term: u64,
+    /// The last entry of the log when the pause began.
+    pub index: u64,
 }

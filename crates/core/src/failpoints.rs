@@ -121,11 +121,13 @@ pub enum Failpoint {
     PreviousProducerForgotten,
     /// A move by load is judged by the last minutes alone.
     EarlierLoadIgnored,
+    /// A coordinator commits transactions during a pause.
+    CommitDuringPause,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 58] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -182,6 +184,7 @@ impl Failpoint {
         Self::GrantSurvivesEnd,
         Self::TimeoutKeepsEpoch,
         Self::PreviousProducerForgotten,
+        Self::CommitDuringPause,
         Self::EarlierLoadIgnored,
     ];
 }

@@ -39,7 +39,9 @@ pub const TRANSACTIONS: u32 = 3;
 pub const ZONES: u32 = 3;
 /// Peers report their load, and the metadata has a [`BalancingState`](crate::meta::BalancingState).
 pub const BALANCING: u32 = 3;
-/// Peers request both ends of a partition, and the number of messages between two offsets.
+/// Peers pause commits, request both ends of partitions, and read behind open transactions.
+pub const CUTS: u32 = 4;
+/// Responses and deletions have counts of messages, without the holes between them.
 pub const MESSAGE_COUNTS: u32 = 4;
 /// A topic records that a key may be in several of its partitions.
 pub const SCATTERED_KEYS: u32 = 4;

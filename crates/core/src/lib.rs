@@ -9,6 +9,7 @@ pub mod codec;
 pub mod conf;
 pub mod consumer_group;
 pub mod cube;
+pub mod ends;
 pub mod failpoints;
 pub mod feature;
 pub mod ids;

@@ -2,6 +2,7 @@
 //! that changes the access rules.
 
 mod access;
+pub(crate) mod cutter;
 mod greedy;
 mod kafka_consumer;
 mod kafka_group;

@@ -77,6 +77,7 @@ impl InjectedBug {
                     | F::GrantSurvivesEnd
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten
+                    | F::CommitDuringPause
             )
         )
     }

@@ -253,7 +253,7 @@ fn merging_combines_files_and_drops_deleted_records() {
     };
     slot.flushed(6, &BTreeSet::new(), Some(first.id));
     slot.flushed(10, &BTreeSet::new(), Some(second.id));
-    slot.apply(14, &SlotCommand::LogStart { partition: PARTITION, offset: 10 });
+    slot.apply(14, &SlotCommand::LogStart { partition: PARTITION, offset: 10, messages: None });
 
     let run = |first, source| FlushInput { partition: PARTITION, first, bytes: 100, source };
     let in_log = (9..12).map(|i| run(2 * i as u64, f.in_log(i)));

@@ -250,6 +250,10 @@ async fn dispatch(
         OperationId::ListKafkaGroups => kafka_groups::list(&context).boxed().await,
         OperationId::PublishAtomically => return super::transactions::publish(&context, body).boxed().await,
         OperationId::ListTransactions => super::transactions::list(broker).boxed().await,
+        OperationId::AbortTransaction => {
+            super::transactions::abort(broker, &context.json_body(body).await?.bytes).boxed().await
+        }
+        OperationId::TakeCut => return super::transactions::take_cut(&context, body).boxed().await,
         OperationId::ListKeys => super::keys::list(&context).boxed().await,
         OperationId::GetKey => super::keys::get(&context).boxed().await,
         OperationId::DeleteKey => super::keys::delete(&context).boxed().await,

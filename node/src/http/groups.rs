@@ -19,7 +19,7 @@ use crate::service::broker::BrokerClient;
 use crate::service::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::error::unknown_topic;
 use crate::service::groups::{GroupClient, put_settings};
-use crate::service::reader::partitions::resolve_offsets;
+use crate::service::reader::partitions::{End, resolve_offsets};
 
 /// `PUT /v1/topics/{topic}/groups/{group}`
 pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> Result<Response, Problem> {
@@ -38,7 +38,7 @@ pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> R
             .ok_or_else(|| unknown_topic(&topic.name))?;
         if let Some(from) = request.from.as_ref().filter(|from| **from != Start::Earliest) {
             // Has no effect where the group has progress. So an incomplete request can be repeated.
-            let starts = resolve_offsets(broker, &client.topic, from, None).await?;
+            let starts = resolve_offsets(broker, &client.topic, from, None, End::Visible).await?;
             let start = |(partition, at)| (partition, vec![GroupChange::Start { at }]);
             client.change(starts.into_iter().map(start).collect()).await?;
         }
@@ -109,7 +109,8 @@ pub(super) async fn delete(broker: &BrokerClient, names: &[Name]) -> Result<Resp
 pub(super) async fn reset(broker: &BrokerClient, names: &[Name], body: &[u8]) -> Result<Response, Problem> {
     let request: &ResetGroup = &json::from_slice(body)?;
     let reset = |group: Arc<GroupClient>| async move {
-        let offsets = resolve_offsets(broker, &group.topic, &request.to, request.partition).await?;
+        let offsets =
+            resolve_offsets(broker, &group.topic, &request.to, request.partition, End::Stored).await?;
         let seek = |(partition, to)| (partition, vec![GroupChange::Seek { to }]);
         group.change(offsets.into_iter().map(seek).collect()).await?;
         described(&group, StatusCode::OK).await

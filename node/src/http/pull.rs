@@ -11,6 +11,8 @@ use hcube_api::media::PullFormat;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::{Code, Problem, headers};
 use hcube_broker::request::StartPosition;
+use hcube_broker::transaction::Isolation;
+use hcube_core::feature;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Topic;
 use http::HeaderName;
@@ -88,7 +90,7 @@ async fn serve(
             Start::Cursor(_) => !matches!(format, PullFormat::Batches | PullFormat::BatchStream),
             _ => true,
         },
-        isolation: Default::default(),
+        isolation: isolation(context, format)?,
         may_lag: zone::is_named(context, zone) && replica.is_none(),
     };
     if format.is_subscription() {
@@ -124,6 +126,16 @@ async fn serve(
         response::declare_holes(&mut response);
     }
     Ok(response)
+}
+
+fn isolation(context: &RequestContext<'_>, format: PullFormat) -> Result<Isolation, Problem> {
+    if !PullQuery::reads_behind_open(context.parts.uri.query().unwrap_or_default()) {
+        return Ok(Isolation::Visible);
+    }
+    if format != PullFormat::Batches {
+        return Err(Problem::invalid("behind_open needs a pull of binary batches"));
+    }
+    context.broker.require_level(feature::CUTS).map(|()| Isolation::Settled)
 }
 
 /// The node at a vertex.

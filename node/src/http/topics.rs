@@ -23,7 +23,7 @@ use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
 use crate::service::compaction;
 use crate::service::error::RequestKind;
-use crate::service::reader::partitions::resolve_offsets;
+use crate::service::reader::partitions::{End, resolve_offsets};
 use crate::service::topic_settings::TopicSettings;
 use crate::service::topics::ChangedTopic;
 
@@ -162,7 +162,7 @@ pub(super) async fn alter(broker: &BrokerClient, name: &Name, body: &[u8]) -> Re
 pub(super) async fn purge(broker: &BrokerClient, name: &Name, body: &[u8]) -> Result<Response, Problem> {
     let PurgeTopic { before, partition } = &json::from_slice_or_default(body)?;
     let purge = |topic: Arc<Topic>| async move {
-        let offsets = resolve_offsets(broker, &topic, before, *partition).await?;
+        let offsets = resolve_offsets(broker, &topic, before, *partition, End::Stored).await?;
         let not_empty = offsets.into_iter().filter(|(_, before)| *before > 0);
         let requests = not_empty.map(|(partition, before)| {
             broker.request(Request::DeleteRecords { topic: topic_ref(&topic), partition, before })
@@ -282,7 +282,7 @@ fn reported_partition(view: &ClusterView, planned: Partition, answer: &Answer) -
         leader: view.label_of(*leader),
         replicas,
         start_offset: Some(*log_start),
-        high_watermark: Some(*high_watermark),
+        high_watermark: Some(high_watermark.0),
         ..planned
     }
 }

@@ -1,14 +1,16 @@
-//! The atomic publish, and the list of transactions.
+//! The atomic publish, the administration of transactions, and cuts.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use hcube_api::cut::CutRequest;
 use hcube_api::media::PublishFormat;
 use hcube_api::messages::PublishLimits;
 use hcube_api::transactions::{
-    AtomicQuery, TransactionList, TransactionPhase, TransactionSummary, TransactionTopic,
+    AbortOutcome, AbortTransaction, AtomicQuery, TransactionList, TransactionPhase, TransactionSummary,
+    TransactionTopic,
 };
-use hcube_api::{Code, Problem};
+use hcube_api::{Code, Problem, json};
 use hcube_core::ids::Slot;
 use hcube_core::limits::MESSAGE_BYTES_MAX;
 use hcube_core::topic::Name;
@@ -24,7 +26,10 @@ use crate::service::atomic::{TopicMessages, publish_atomically};
 use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
 use crate::service::caller::since_1970_ms;
+use crate::service::cut;
 
+/// Bytes of the names in the request for a cut.
+const CUT_BYTES_MAX: usize = 4 << 20;
 /// Transactions in a list.
 const LISTED_MAX: usize = 1_000;
 /// How long a list waits for the leader of a slot, in milliseconds.
@@ -99,6 +104,24 @@ pub(super) async fn list(broker: &BrokerClient) -> Result<Response, Problem> {
     list.transactions.sort_by_key(|summary| std::cmp::Reverse(summary.age_ms));
     list.transactions.truncate(LISTED_MAX);
     Ok(respond(broker, &list))
+}
+
+/// `POST /v1/transactions/abort`
+pub(super) async fn abort(broker: &BrokerClient, body: &[u8]) -> Result<Response, Problem> {
+    let request: AbortTransaction = json::from_slice(body)?;
+    let mut outcome = AbortOutcome::default();
+    outcome.aborted = broker.abort_transaction(&request.id).await?;
+    Ok(respond(broker, &outcome))
+}
+
+/// `POST /v1/cut`
+pub(super) async fn take_cut(
+    context: &RequestContext<'_>,
+    body: RequestBody,
+) -> Result<Response, ServeError> {
+    let body = context.read(body, CUT_BYTES_MAX, Code::BatchTooLarge).await?;
+    let request: CutRequest = json::from_slice(&body.bytes)?;
+    Ok(respond(&context.broker, &cut::take(&context.broker, &request.topics).await?))
 }
 
 /// The request has had many routes, so its path ends at this peer.

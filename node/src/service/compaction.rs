@@ -1,14 +1,15 @@
-//! How far topics are compacted, as their leaders report it.
+//! How far topics are compacted, and how many messages are between their holes, as their leaders report it.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction};
 use hcube_broker::request::StartPosition;
-use hcube_broker::slot::COUNTED_BYTES_MAX;
+use hcube_broker::slot::{COUNTED_BYTES_MAX, MessageCount, Tally};
+use hcube_broker::transaction::Isolation;
 use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::meta::{Meta, Topic};
@@ -49,40 +50,73 @@ impl BrokerClient {
         partition: u16,
         from: u64,
     ) -> Result<PartitionCompaction, Problem> {
-        let answer = self
-            .request(Request::DescribeCompaction { topic: topic_ref(topic), partition, from })
-            .await?
-            .answer;
-        let Answer::Compaction { state, mut messages, estimated } = answer else {
-            return Err(unexpected_answer(&answer));
-        };
-        if let Some((offsets, estimate)) = estimated {
-            messages = messages - estimate
-                + self.count_messages(topic, partition, &offsets).await.unwrap_or(estimate);
-        }
+        let Tally { ends, compaction: state, count, .. } = self.tally(topic, partition, from).await?;
         let mut compaction = PartitionCompaction::default();
-        compaction.messages = messages;
+        compaction.messages = count.committed;
+        compaction.open = count.open;
         compaction.compacted = state.marks.compacted;
+        compaction.compacting = state.decision.below;
         compaction.horizon = state.decision.horizon.max(state.marks.dropped);
+        compaction.stored_end = ends.open.is_some().then_some(ends.stored);
+        if count.committed > 0 && ends.open.is_some_and(|open| !open.is_empty()) {
+            let behind = self.tally(topic, partition, from.max(ends.visible.0)).await?;
+            compaction.waiting = behind.count.committed.min(count.committed);
+        }
         Ok(compaction)
     }
 
-    /// The number of messages at these offsets, if one read returns all of them.
-    async fn count_messages(&self, topic: &Topic, partition: u16, offsets: &Range<u64>) -> Option<u64> {
-        let reader = TopicReader {
-            broker: self.clone(),
-            topic: Arc::new(topic.clone()),
-            replica: None,
-            leader: true,
-            skips_deleted: true,
-            isolation: Default::default(),
-            may_lag: false,
+    /// Counts the messages of a partition with holes, from an offset to its stored end.
+    ///
+    /// # Errors
+    /// Those of the leader.
+    pub async fn tally(&self, topic: &Topic, partition: u16, from: u64) -> Result<Tally, Problem> {
+        let request = Request::DescribeCompaction { topic: topic_ref(topic), partition, from };
+        let mut tally = match self.request(request).await?.answer {
+            Answer::Tally(tally) => *tally,
+            Answer::Compaction { state, messages, .. } => Tally {
+                compaction: state,
+                count: MessageCount { committed: messages, open: 0 },
+                ..Tally::default()
+            },
+            other => return Err(unexpected_answer(&other)),
         };
-        let limits = ReadLimits { records: u32::MAX, bytes: COUNTED_BYTES_MAX, wait_ms: 0 };
-        let chunk = reader.read_stored(partition, StartPosition::Offset(offsets.start), limits).await.ok()?;
-        let frames = chunk.stored_frames().ok().filter(|_| chunk.next_offset() >= Some(offsets.end))?;
-        Some(frames.iter().flat_map(BatchFrame::offsets).filter(|offset| offsets.contains(offset)).count()
-            as u64)
+        let Some((offsets, rest)) = tally.estimated.take() else { return Ok(tally) };
+        let count = |isolation| self.count_messages(topic, partition, &offsets, isolation).boxed();
+        let committed = count(Isolation::Settled).await;
+        let all = if tally.count.open > 0 { count(Isolation::Unaborted).await } else { committed };
+        if let Some((committed, all)) = committed.zip(all) {
+            tally.count = MessageCount {
+                committed: rest.committed + committed,
+                open: rest.open + all.saturating_sub(committed),
+            };
+        }
+        Ok(tally)
+    }
+
+    /// Reads some offsets to count their messages.
+    async fn count_messages(
+        &self,
+        topic: &Topic,
+        partition: u16,
+        offsets: &Range<u64>,
+        isolation: Isolation,
+    ) -> Option<u64> {
+        let reader = TopicReader { isolation, ..TopicReader::at_leader(self, &Arc::new(topic.clone())) };
+        let mut next = offsets.start;
+        let mut count = 0;
+        while next < offsets.end {
+            let records = u32::try_from(offsets.end - next).unwrap_or(u32::MAX);
+            let limits = ReadLimits { records, bytes: COUNTED_BYTES_MAX, wait_ms: 0 };
+            let chunk = reader.read_stored(partition, StartPosition::Offset(next), limits).await.ok()?;
+            let frames = chunk.stored_frames().ok()?;
+            count += frames
+                .iter()
+                .flat_map(BatchFrame::offsets)
+                .filter(|offset| (next..offsets.end).contains(offset))
+                .count() as u64;
+            next = chunk.next_offset().filter(|end| *end > next)?;
+        }
+        Some(count)
     }
 
     /// The compaction of a topic, if it has a [`mode`]. Partitions whose leader does not respond in time are unknown.

@@ -180,6 +180,11 @@ impl GroupClient {
             let BrokerReply { answer, path } = self.broker.request(request).await?;
             match answer {
                 Answer::Group { position, dead } => Ok((partition, position, dead, path)),
+                Answer::EstimatedGroup { position, dead, unread_from, lag_before } => {
+                    let lag = lag_before
+                        + self.broker.tally(&self.topic, partition, unread_from).await?.count.all();
+                    Ok((partition, GroupPosition { lag, ..position }, dead, path))
+                }
                 other => Err(unexpected_answer(&other)),
             }
         };

@@ -9,6 +9,7 @@ use hcube_api::groups::ResetGroup;
 use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupMember, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
+use hcube_broker::transaction::Isolation;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
 use hcube_coordinator::topics::named;
 use hcube_core::ids::{TopicId, Vertex};
@@ -23,7 +24,7 @@ use super::error::unknown_topic;
 use super::groups::age_seconds;
 use super::kafka_groups::new_commit;
 use super::phase::closed;
-use super::reader::partitions::{CONCURRENCY, resolve_offsets};
+use super::reader::partitions::{CONCURRENCY, End, resolve_offsets};
 use super::reader::{ReadLimits, TopicReader};
 
 /// Reads only the position and the time of a record.
@@ -80,7 +81,7 @@ impl Lags {
             );
         }
         let reads = positions.into_iter().map(|(key @ (_, partition, position), topic)| async move {
-            match lag_at(&leader_reader(broker, topic), partition, position).await {
+            match lag_at(&TopicReader::at_leader(broker, topic), partition, position).await {
                 Err(problem) if problem.code == Code::UnknownTopic => Ok(None),
                 lag => lag.map(|lag| Some((key, lag))),
             }
@@ -97,7 +98,7 @@ async fn lag_at(
     position: Option<u64>,
 ) -> Result<KafkaGroupPartition, Problem> {
     let from = position.map_or(StartPosition::Latest, StartPosition::Offset);
-    let chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
+    let mut chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
         // Clients may commit offsets that do not exist yet.
         Err(problem) if problem.code == Code::OffsetOutOfRange => {
             reader.read_stored(partition, StartPosition::Latest, ONE_RECORD).await?
@@ -108,15 +109,14 @@ async fn lag_at(
     lag.partition = partition;
     lag.position = position;
     lag.high_watermark = chunk.high_watermark;
-    let from = if position.is_some() { chunk.from } else { chunk.log_start };
-    let mut messages = chunk.high_watermark.saturating_sub(from);
+    let from = position.unwrap_or(0).max(chunk.log_start);
+    let mut messages = chunk.stored_end().0.saturating_sub(from);
     if messages > 0 && reader.broker.may_have_holes(&reader.topic) {
-        messages = reader
-            .broker
-            .partition_compaction(&reader.topic, partition, from)
-            .await?
-            .messages
-            .clamp(1, messages);
+        messages = reader.broker.tally(&reader.topic, partition, from).await?.count.all().min(messages);
+    }
+    if messages > 0 && position.is_some() && chunk.batches.is_empty() && chunk.ends.is_some() {
+        let behind = TopicReader { isolation: Isolation::Unaborted, ..reader.clone() };
+        chunk = behind.read_stored(partition, StartPosition::Offset(from), ONE_RECORD).await?;
     }
     if position.is_some() {
         lag.lag = Some(messages);
@@ -125,19 +125,6 @@ async fn lag_at(
         lag.without_commit = Some(messages);
     }
     Ok(lag)
-}
-
-/// Only the leader is sure to have the newest records.
-fn leader_reader(broker: &BrokerClient, topic: &Arc<Topic>) -> TopicReader {
-    TopicReader {
-        broker: broker.clone(),
-        topic: Arc::clone(topic),
-        replica: None,
-        leader: true,
-        skips_deleted: true,
-        isolation: Default::default(),
-        may_lag: false,
-    }
 }
 
 /// Updates the metrics of the groups that this peer coordinates, until the server shuts down.
@@ -240,11 +227,13 @@ impl GroupInTopic {
     /// `not-empty`; those of an invalid position, and of the coordinator.
     pub async fn reset(&mut self, broker: &BrokerClient, reset: &ResetGroup) -> Result<(), Problem> {
         let mut commits = Vec::new();
-        for (partition, offset) in resolve_offsets(broker, &self.topic, &reset.to, reset.partition).await? {
+        for (partition, offset) in
+            resolve_offsets(broker, &self.topic, &reset.to, reset.partition, End::Stored).await?
+        {
             // Consumers that find their offset deleted may continue at the end.
             let offset = match offset {
                 0 => {
-                    leader_reader(broker, &self.topic)
+                    TopicReader::at_leader(broker, &self.topic)
                         .read_stored(partition, StartPosition::Earliest, ONE_RECORD)
                         .await?
                         .from

@@ -13,6 +13,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::request::{Pull, StartPosition, StoredBatch};
 use hcube_broker::transaction::{IsolatedEnds, Isolation};
 use hcube_broker::{Answer, Request};
+use hcube_core::ends::StoredEnd;
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
 use hcube_core::record::kafka::NO_TIMESTAMP;
@@ -65,6 +66,19 @@ pub(crate) struct TopicChunk {
 }
 
 impl TopicReader {
+    /// Only the leader is sure to have the newest records.
+    pub fn at_leader(broker: &BrokerClient, topic: &Arc<Topic>) -> Self {
+        Self {
+            broker: broker.clone(),
+            topic: Arc::clone(topic),
+            replica: None,
+            leader: true,
+            skips_deleted: true,
+            isolation: Isolation::Visible,
+            may_lag: false,
+        }
+    }
+
     /// Reads from one partition. The limit of bytes counts for the messages as clients receive them. Of a large batch,
     /// only a part is returned.
     ///
@@ -80,7 +94,10 @@ impl TopicReader {
         chunk.shorten(limits.bytes as usize);
         if let Some(stored) = chunk.batches.first_mut().filter(|stored| is_large(&stored.batch)) {
             let (large, from) = (stored.clone(), chunk.from.max(stored.base_offset));
-            *stored = run_expanding(move || part_from(large, from).map_err(|error| damaged(&error))).await?;
+            let isolation = self.isolation;
+            *stored =
+                run_expanding(move || part_from(large, from, isolation).map_err(|error| damaged(&error)))
+                    .await?;
         }
         Ok(chunk)
     }
@@ -139,6 +156,10 @@ impl TopicReader {
 }
 
 impl TopicChunk {
+    pub fn stored_end(&self) -> StoredEnd {
+        StoredEnd(self.ends.map_or(self.high_watermark, |ends| ends.uncommitted))
+    }
+
     /// The size of the batches as clients receive them. Those of Kafka producers may be compressed.
     pub fn bytes(&self) -> usize {
         self.batches.iter().map(|stored| plain_bytes(&stored.batch)).sum()
@@ -282,12 +303,18 @@ impl TopicChunk {
 }
 
 /// The records of a batch from this offset on, as far as clients can receive them at once.
-fn part_from(stored: StoredBatch, from: u64) -> Result<StoredBatch, hcube_core::record::BatchError> {
+fn part_from(
+    stored: StoredBatch,
+    from: u64,
+    isolation: Isolation,
+) -> Result<StoredBatch, hcube_core::record::BatchError> {
     let batch = Batch::parse(stored.batch.clone())?;
     if !batch.is_kafka() && !batch.is_sparse() {
         return Ok(stored);
     }
     let part = batch.part(u32::try_from(from - stored.base_offset).unwrap_or(u32::MAX))?;
+    // The reader of a cut recognizes transactions by their producers.
+    let part = if isolation == Isolation::Settled { part.of_producer(batch.producer().id) } else { part };
     Ok(StoredBatch { base_offset: from, batch: part.bytes().clone(), ..stored })
 }
 

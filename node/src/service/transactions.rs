@@ -7,7 +7,8 @@ use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
 use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, TransactionalIdState};
 use hcube_broker::transaction::{
-    ID_BYTES_MAX, Participant, TransactionAnswer, TransactionChange, TransactionQuery, TransactionalId,
+    ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionQuery,
+    TransactionalId,
 };
 use hcube_broker::{Answer, Request};
 use hcube_coordinator::id::GroupId;
@@ -69,6 +70,19 @@ impl BrokerClient {
             Answer::Transaction(answer) => Ok(answer),
             other => Err(unexpected_answer(&other)),
         }
+    }
+
+    /// Aborts the open transaction of an ID. Returns false if it has none.
+    ///
+    /// # Errors
+    /// Those of [`Self::transactional_id`] and [`Self::transact`].
+    pub async fn abort_transaction(&self, name: &str) -> Result<bool, Problem> {
+        let id = self.transactional_id(name)?;
+        let (state, _) = self.describe_transactional_id(id.clone()).await?;
+        let open = state.and_then(|state| state.transaction).filter(|open| open.commits.is_none());
+        let Some(CoordinatedTransaction { serial, .. }) = open else { return Ok(false) };
+        let change = TransactionChange::Expire { serial, fresh: ProducerEpoch::first(rand::random()) };
+        Ok(self.transact(&id, change).await? != TransactionAnswer::Nothing)
     }
 
     /// The clients of a namespace share its IDs. To end an open transaction, one needs the right to publish to its topics.

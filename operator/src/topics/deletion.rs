@@ -1,6 +1,6 @@
 //! Applies the deletion policy of a HypercubeTopic after its deletion was observed and confirmed.
 
-use hcube_api::topics::TopicDescription;
+use hcube_api::topics::TopicDetails;
 use hcube_crd::topic::TopicDeletionPolicy;
 use hcube_crd::{Hypercube, HypercubeTopic};
 use kube::Api;
@@ -52,11 +52,11 @@ pub async fn on_deleted(context: &Context, topic: &HypercubeTopic) -> Result<(),
         return Ok(());
     };
     let messages = match details.messages() {
-        Some(number) => counted(number, "message", "messages"),
+        Some(number) => counted(number + details.open_messages(), "message", "messages"),
         None => "an unknown number of messages".into(),
     };
-    let live = details.topic;
-    if must_delete(policy, &id, &live) && plan::may_manage(reference::owner(topic), &live) {
+    let live = &details.topic;
+    if must_delete(policy, &id, &details) && plan::may_manage(reference::owner(topic), live) {
         context.peers.change_topic(peer, &TopicChange::Delete(name)).await?;
         report(
             context,
@@ -101,23 +101,23 @@ async fn is_deleted(context: &Context, topic: &HypercubeTopic) -> Result<bool, E
 }
 
 /// Whether the policy deletes a topic. A topic with another id was recreated and is not affected.
-pub(super) fn must_delete(policy: TopicDeletionPolicy, id: &str, live: &TopicDescription) -> bool {
-    let is_same = live.id.to_string() == id;
+pub(super) fn must_delete(policy: TopicDeletionPolicy, id: &str, live: &TopicDetails) -> bool {
+    let is_same = live.topic.id.to_string() == id;
     match policy {
         TopicDeletionPolicy::Retain => false,
         TopicDeletionPolicy::Delete => is_same,
-        // An unknown message count does not prove that the topic is empty.
-        TopicDeletionPolicy::DeleteIfEmpty => is_same && live.messages() == Some(0),
+        TopicDeletionPolicy::DeleteIfEmpty => is_same && live.is_empty(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction, TopicDescription};
     use hcube_core::ids::{Slot, TopicId};
 
     use super::*;
 
-    fn live(offsets: Option<(u64, u64)>) -> TopicDescription {
+    fn live(offsets: Option<(u64, u64)>) -> TopicDetails {
         TopicDescription {
             name: "a".parse().unwrap(),
             id: TopicId(1),
@@ -133,6 +133,16 @@ mod tests {
                 high_watermark: offsets.map(|(_, end)| end),
             }],
         }
+        .into()
+    }
+
+    fn behind_a_transaction(messages: u64, open: u64) -> TopicDetails {
+        let mut counts = PartitionCompaction::default();
+        counts.messages = messages;
+        counts.open = open;
+        let mut details = live(Some((0, 0)));
+        details.compaction = Some(TopicCompaction::new(CompactionMode::Never, vec![Some(counts)]));
+        details
     }
 
     #[test]
@@ -146,6 +156,9 @@ mod tests {
             (DeleteIfEmpty, &full, false),
             (DeleteIfEmpty, &empty, true),
             (DeleteIfEmpty, &unknown, false),
+            (DeleteIfEmpty, &behind_a_transaction(3, 0), false),
+            (DeleteIfEmpty, &behind_a_transaction(0, 1), false),
+            (DeleteIfEmpty, &behind_a_transaction(0, 0), true),
         ] {
             assert_eq!(must_delete(policy, &id, topic), expected, "{policy:?}");
             assert!(!must_delete(policy, &TopicId(2).to_string(), topic), "{policy:?} with another id");

@@ -86,7 +86,7 @@ async fn find_retained(
     for topic in before.iter().filter(is_candidate) {
         let Some(summary) = live.iter().find(|summary| summary.id.to_string() == topic.id) else { continue };
         if let Ok(Some(found)) = context.peers.topic(peer, &summary.name).await
-            && !deletion::must_delete(policy, &topic.id, &found.topic)
+            && !deletion::must_delete(policy, &topic.id, &found)
         {
             context.retained_topics.insert(topic.id.clone());
         }

@@ -137,6 +137,16 @@ impl PullQuery {
     /// A message header with a time in milliseconds since 1970.
     pub const PRODUCER_TIME_HEADER: &str = "hcube-producer-time-ms";
 
+    /// The parameter that requests the committed batches behind open transactions too, see [`crate::cut`].
+    pub const BEHIND_OPEN: &str = "behind_open";
+
+    /// Returns the parameter [`Self::BEHIND_OPEN`] of a query that [`Self::parse`] accepts.
+    #[must_use]
+    pub fn reads_behind_open(query: &str) -> bool {
+        form_urlencoded::parse(query.as_bytes())
+            .any(|(name, value)| name == Self::BEHIND_OPEN && value == "true")
+    }
+
     /// The parameter with the zone of the reader. A peer in another zone responds with a redirect.
     pub const ZONE: &str = "zone";
 
@@ -171,7 +181,10 @@ impl PullQuery {
                 Self::ZONE if value.is_empty() || value.contains(char::is_control) => {
                     return Err(Problem::invalid(format!("{value:?} is not the name of a zone")));
                 }
-                Self::ZONE => {}
+                Self::BEHIND_OPEN if value.parse::<bool>().is_err() => {
+                    return Err(Problem::invalid(format!("{name} must be true or false")));
+                }
+                Self::ZONE | Self::BEHIND_OPEN => {}
                 "partition" => parsed.partition = Some(number("partition", &value, 0, u16::MAX)?),
                 "from" => parsed.from = Some(value.parse()?),
                 "limit" => parsed.limit = number("limit", &value, 1, Self::LIMIT_MAX)?,

@@ -72,6 +72,10 @@ pub enum OperationId {
     PublishAtomically,
     /// `GET /v1/transactions`
     ListTransactions,
+    /// `POST /v1/transactions/abort`
+    AbortTransaction,
+    /// `POST /v1/cut`
+    TakeCut,
     /// `GET /v1/cluster`
     DescribeCluster,
     /// `GET /v1/cluster/route/{topic}`
@@ -178,6 +182,8 @@ impl OperationId {
             Self::DeleteKafkaGroup => "delete-kafka-group",
             Self::PublishAtomically => "publish-atomic",
             Self::ListTransactions => "list-transactions",
+            Self::AbortTransaction => "abort-transaction",
+            Self::TakeCut => "take-cut",
             Self::ListKeys => "list-keys",
             Self::GetKey => "get-key",
             Self::DeleteKey => "delete-key",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hcube_core::ends::StoredEnd;
 use hcube_core::topic::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,19 @@ pub struct PartitionCompaction {
     pub compacted: u64,
     /// Below this offset, tombstones are removed too.
     pub horizon: u64,
+    /// Messages from this offset on have replaced no others yet.
+    #[serde(default)]
+    pub compacting: u64,
+    /// Offset after all that is stored, with markers and open transactions. Absent if the partition has had no transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<u64>")]
+    pub stored_end: Option<StoredEnd>,
+    /// Number of messages in open transactions.
+    #[serde(default)]
+    pub open: u64,
+    /// Number of committed messages that readers receive only after an open transaction has ended. They are part of `messages`.
+    #[serde(default)]
+    pub waiting: u64,
 }
 
 impl TopicCompaction {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hcube_core::ends::{StoredEnd, VisibleEnd};
 use hcube_core::key::Partitioner;
 use hcube_core::limits;
 use schemars::JsonSchema;
@@ -150,6 +151,35 @@ impl TopicDetails {
         self.compaction
             .as_ref()
             .map_or(self.topic.messages(), |compaction| compaction.messages(self.topic.messages()))
+    }
+
+    /// The number of committed messages behind open transactions.
+    #[must_use]
+    pub fn waiting_messages(&self) -> u64 {
+        self.compaction.iter().flat_map(|it| it.partitions.iter().flatten()).map(|it| it.waiting).sum()
+    }
+
+    /// The number of messages in open transactions.
+    #[must_use]
+    pub fn open_messages(&self) -> u64 {
+        self.compaction.iter().flat_map(|it| it.partitions.iter().flatten()).map(|it| it.open).sum()
+    }
+
+    /// Whether the topic certainly has no message, not even in an open transaction.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.messages() == Some(0) && self.open_messages() == 0
+    }
+
+    /// Where a partition ends for readers, and with all that it stores. `None` if it has no leader.
+    #[must_use]
+    pub fn ends(&self, partition: u16) -> Option<(VisibleEnd, StoredEnd)> {
+        let visible = self.topic.partitions.get(usize::from(partition))?.high_watermark?;
+        let stored = match self.compaction.as_ref().and_then(|it| it.partitions.get(usize::from(partition))) {
+            Some(counted) => (*counted)?.stored_end,
+            None => None,
+        };
+        Some((VisibleEnd(visible), stored.unwrap_or(StoredEnd(visible))))
     }
 
     /// The size limit of a message in bytes, also if it is the default.

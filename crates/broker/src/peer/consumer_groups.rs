@@ -159,8 +159,8 @@ impl Peer {
         let lost: Vec<u32> = lost.map(|(index, _)| index).collect();
         let run = request.take.and_then(|take| leased_run(progress, take.holder));
         let is_due = |first| timers.is_due(first, self.now.mono_ms);
-        let available = progress.next_run(rules, partition.visible_end(), 1, is_due).is_some();
-        let has_new = partition.visible_end() > progress.frontier();
+        let available = progress.next_run(rules, partition.visible_end().0, 1, is_due).is_some();
+        let has_new = partition.visible_end().0 > progress.frontier();
         if request.changes.is_empty() && run.is_none() && !available && has_new && progress.is_full() {
             return Err(Error::GroupFull);
         }

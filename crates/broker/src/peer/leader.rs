@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hcube_consensus::{ProposeError, Proposed};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
-use hcube_core::ids::ShardId;
+use hcube_core::ids::{ShardId, TopicId};
 use hcube_core::limits;
 use hcube_core::meta::{MetaCommand, Topic};
 use hcube_core::record::Batch;
@@ -50,6 +50,10 @@ pub(super) enum LeaderStep {
     Coordinate,
     /// Ask the coordinator of the batch's transaction, then decide again.
     Join,
+    PauseCommits {
+        pause: u64,
+        topics: Vec<TopicId>,
+    },
 }
 
 impl Peer {
@@ -143,6 +147,9 @@ impl Peer {
             }
             Request::Transact { id, change } => self.transact_step(shard, id, change),
             Request::EndTransaction(end) => self.end_step(shard, call, end),
+            Request::PauseCommits { pause, topics, .. } => {
+                Ok(LeaderStep::PauseCommits { pause: *pause, topics: topics.clone() })
+            }
             Request::Pull(_) => Ok(LeaderStep::Pull),
             Request::Consume(request) => self.consume_step(shard, request),
             Request::Coordinate { topic, partition, is_read, .. } => {
@@ -155,7 +162,7 @@ impl Peer {
                     return Ok(LeaderStep::First(open));
                 }
                 let partition = (topic.id, *partition);
-                Ok(LeaderStep::Propose(SlotCommand::LogStart { partition, offset: *before }))
+                Ok(LeaderStep::Propose(self.deletion(shard, partition, *before)))
             }
             Request::RegisterPublisher { name, id, previous } => {
                 let (name, id, previous) = (name.clone(), *id, *previous);
@@ -175,6 +182,8 @@ impl Peer {
             | Request::QueryTransaction { .. }
             | Request::ListTransactions { .. }
             | Request::OpenTransactions { .. }
+            | Request::SlotEnds { .. }
+            | Request::ResumeCommits { .. }
             | Request::SlotOffsets { .. } => Ok(LeaderStep::Confirm),
             Request::CreateTopic { .. }
             | Request::AlterTopic { .. }
@@ -244,6 +253,12 @@ impl Peer {
             LeaderStep::Consume(key) => return self.consume(id, key),
             LeaderStep::Coordinate => return self.coordinate(id),
             LeaderStep::Join => return self.join_transaction(id, shard),
+            LeaderStep::PauseCommits { pause, topics } => {
+                return match self.pause_commits(shard, pause, &topics) {
+                    Ok(answer) => self.finish(id, Ok(answer)),
+                    Err(blocked) => self.blocked(id, blocked),
+                };
+            }
             LeaderStep::First(command) => match self.propose_command(shard, &command, None) {
                 Ok(_) => return self.serve(id, shard),
                 Err(error) => (Err(error), None),
@@ -327,6 +342,13 @@ impl Peer {
                 self.retry_now(id)
             }
             Request::Coordinate { .. } => self.coordinate(id),
+            &Request::ResumeCommits { pause, .. } => {
+                let now_ms = self.now.mono_ms;
+                let ticket =
+                    self.leadership_mut(shard).and_then(|leadership| leadership.pauses.end(pause, now_ms));
+                self.finish(id, Ok(Answer::Pause(ticket)));
+                self.retry_parked(Some(shard));
+            }
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
                 Err(blocked) => self.blocked(id, blocked),
@@ -361,11 +383,20 @@ impl Peer {
                 self.check_exists(topic, *partition)?;
                 let state =
                     self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, *partition)));
-                let estimated = state.and_then(|state| state.estimated_part(*from));
-                let (state, messages) = state
-                    .map(|state| (state.compaction(), state.messages(&(*from..u64::MAX))))
-                    .unwrap_or_default();
-                Ok(Answer::Compaction { state, messages, estimated })
+                let tally = state.map(|state| state.tally(*from)).unwrap_or_default();
+                if self.meta.feature_level >= feature::MESSAGE_COUNTS {
+                    return Ok(Answer::Tally(Box::new(tally)));
+                }
+                Ok(Answer::Compaction {
+                    state: tally.compaction,
+                    messages: tally.count.committed,
+                    estimated: None,
+                })
+            }
+            Request::SlotEnds { partitions, .. } => {
+                let slot = &self.slots.get(&shard).ok_or(Blocked::Park)?.slot;
+                let ends = |id| slot.partition(id).map(PartitionState::ends).unwrap_or_default();
+                Ok(Answer::SlotEnds(partitions.iter().copied().map(ends).collect()))
             }
             Request::SlotOffsets { partitions, .. } => {
                 let slot = self.slots.get(&shard).map(|replica| &replica.slot);
@@ -398,7 +429,8 @@ impl Peer {
         self.check_exists(topic, partition)?;
         let state = self.slots.get(&shard).and_then(|replica| replica.slot.partition((topic.id, partition)));
         let (log_start, high_watermark, bytes) = state
-            .map_or((0, 0, 0), |state| (state.log_start(), state.visible_end(), state.remaining_bytes()));
+            .map(|state| (state.log_start(), state.visible_end(), state.remaining_bytes()))
+            .unwrap_or_default();
         let (leader, replicas) = (self.node, self.replica_states(shard));
         Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas })
     }

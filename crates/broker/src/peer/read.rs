@@ -135,10 +135,12 @@ impl Peer {
         }
         let read = |from: u64, timestamp_ms: u64| self.read_step(shard, pull, from, timestamp_ms);
         let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
-        if pull.isolation == Isolation::Unaborted && !is_final {
+        if matches!(pull.isolation, Isolation::Unaborted | Isolation::Settled) && !is_final {
             // Any other replica may have missed an abort.
             return Ok(decide_later());
         }
+        // hcube's readers stop before the last marker. Its deletion is no loss.
+        let lowest = if pull.isolation == Isolation::Visible { state.complete_from() } else { start };
         let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
             let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && self.is_fresh(shard);
             let is_beyond = self.is_beyond_replica(shard, pull);
@@ -155,7 +157,10 @@ impl Peer {
             }
         };
         match pull.from {
-            StartPosition::Offset(from) if (start..end).contains(&from) => read(from, 0),
+            StartPosition::Offset(from) if from >= lowest && from.max(start) < end => {
+                read(from.max(start), 0)
+            }
+            StartPosition::Offset(from) if from >= lowest => no_record_at(from.max(start)),
             StartPosition::Offset(from) => no_record_at(from),
             StartPosition::Earliest if start < end => read(start, 0),
             StartPosition::Earliest => no_record_at(start),
@@ -497,7 +502,7 @@ fn read_filter(state: &PartitionState, isolation: Isolation, from: u64) -> ReadF
     let hidden = if isolation == Isolation::Uncommitted { 0..0 } else { from..end };
     ReadFilter {
         end: Some(end),
-        aborted: list.within(&hidden),
+        aborted: list.within(&hidden).and(state.open_records().filter(|_| isolation == Isolation::Settled)),
         reports_last_hole: isolation != Isolation::Visible,
     }
 }

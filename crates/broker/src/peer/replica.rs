@@ -6,6 +6,7 @@ use hcube_core::ids::ReplicaId;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use super::commit_pause::CommitPauses;
 use super::freshness::Freshness;
 use super::pipeline::AcceptedAttempts;
 use super::slow_disk::DiskLag;
@@ -27,6 +28,7 @@ pub(super) struct Leadership {
     pub confirmed_ms: Option<u64>,
     pub disk_lag: DiskLag,
     pub attempts: AcceptedAttempts,
+    pub pauses: CommitPauses,
 }
 
 impl Leadership {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
 
@@ -145,7 +146,15 @@ impl Peer {
             return;
         }
         // If the proposal is dropped, the next run of retention or the next leader repeats it.
-        let _dropped = self.propose_command(shard, &SlotCommand::LogStart { partition, offset }, None);
+        let _dropped = self.propose_command(shard, &self.deletion(shard, partition, offset), None);
+    }
+
+    /// The command that deletes the records below an offset.
+    pub(super) fn deletion(&self, shard: ShardId, partition: PartitionId, offset: u64) -> SlotCommand {
+        let replica = self.slots.get(&shard).filter(|_| self.meta.feature_level >= feature::MESSAGE_COUNTS);
+        let messages =
+            replica.and_then(|replica| replica.slot.partition(partition)?.deleted_messages(offset));
+        SlotCommand::LogStart { partition, offset, messages }
     }
 
     /// The chunk in which the size limit of a partition is reached, and how many of its bytes exceed the limit.

@@ -6,7 +6,7 @@
 use std::mem::take;
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::ids::ShardId;
+use hcube_core::ids::{ShardId, TopicId};
 
 use super::Peer;
 use super::call::Blocked;
@@ -17,7 +17,7 @@ use crate::command::SlotCommand;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{TransactionalIdState, TransactionalIds};
 use crate::transaction::{
-    Participant, ProducerEpoch, Serial, TransactionChange, TransactionCommand, TransactionEnd,
+    Participant, PauseTicket, ProducerEpoch, Serial, TransactionChange, TransactionCommand, TransactionEnd,
     TransactionError, TransactionQuery, TransactionalId,
 };
 
@@ -85,6 +85,11 @@ impl Peer {
                     .is_some_and(TransactionProgress::is_completing)
         };
         match change {
+            TransactionChange::Decide { commits: true, .. }
+                if ids.get(id).is_some_and(|state| self.is_paused(shard, state)) =>
+            {
+                return Err(Blocked::Park);
+            }
             TransactionChange::Join { .. } if is_ending() => return Err(Blocked::Park),
             // With a wrong time, the transaction or its ID would expire early.
             TransactionChange::Join { .. } | TransactionChange::Init { .. }
@@ -105,6 +110,38 @@ impl Peer {
         let command = self.change_command(shard, id, change.clone());
         self.check_space(shard, &command)?;
         Ok(LeaderStep::Propose(command))
+    }
+
+    fn is_paused(&self, shard: ShardId, state: &TransactionalIdState) -> bool {
+        let both = self.leadership(shard).zip(state.transaction.as_ref());
+        both.is_some_and(|(leadership, transaction)| leadership.pauses.concern(transaction, self.now.mono_ms))
+    }
+
+    /// Holds back the commits to some topics. Responds when the earlier ones have reached all their participants.
+    pub(super) fn pause_commits(
+        &mut self,
+        shard: ShardId,
+        pause: u64,
+        topics: &[TopicId],
+    ) -> Result<Answer, Blocked> {
+        let now_ms = self.now.mono_ms;
+        let indexes = self.shards.indexes(shard).expect("a leader has a log");
+        let leadership = self.leadership_mut(shard).expect("a leader has a replica");
+        let term = leadership.term.expect("a leader has a term");
+        leadership.pauses.begin(pause, topics, PauseTicket { term, index: indexes.last }, now_ms);
+        let ticket = leadership.pauses.ticket(pause, now_ms).filter(|ticket| ticket.index <= indexes.applied);
+        let is_delivering = |(id, state): (&TransactionalId, &TransactionalIdState)| {
+            state.is_ending()
+                && self.is_paused(shard, state)
+                && !self
+                    .transaction_progress
+                    .get(&(shard, id.clone()))
+                    .is_some_and(TransactionProgress::is_completing)
+        };
+        if ticket.is_none() || self.transactional_ids(shard)?.iter().any(is_delivering) {
+            return Err(Blocked::Park);
+        }
+        Ok(Answer::Pause(ticket))
     }
 
     fn change_command(&self, shard: ShardId, id: &TransactionalId, change: TransactionChange) -> SlotCommand {

@@ -93,6 +93,14 @@ impl AbortedList {
 }
 
 impl AbortedBatches {
+    /// Treats the batches of these transactions as aborted too.
+    #[must_use]
+    pub fn and(mut self, others: impl Iterator<Item = TransactionRecords>) -> Self {
+        self.0.extend(others);
+        self.0.sort_unstable();
+        self
+    }
+
     /// Whether the batch of this producer that ends at this offset is among them.
     #[must_use]
     pub fn contains(&self, producer: ProducerId, batch_end: u64) -> bool {

@@ -1,7 +1,5 @@
 //! Decides how far to compact a partition.
 
-use std::ops::Range;
-
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::meta::settings::CompactionRules;
 
@@ -14,8 +12,6 @@ const SPARED_MS: u64 = 60_000;
 /// Fewer new bytes are not worth a compaction, until they are [`SMALL_AFTER_MS`] old.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 const SMALL_AFTER_MS: u64 = 600_000;
-/// At most this many bytes are read to count messages.
-pub const COUNTED_BYTES_MAX: u32 = 256 << 10;
 
 /// The time for a decision, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,17 +61,6 @@ impl PartitionState {
             && !failpoints::is_enabled(Failpoint::TombstoneWaitNotRestarted)
     }
 
-    /// The offsets from this one on for which [`Self::messages`] is an estimate, and that estimate. `None` if there are none, or if they
-    /// have too many bytes to be counted.
-    #[must_use]
-    pub fn estimated_part(&self, from: u64) -> Option<(Range<u64>, u64)> {
-        let from = from.max(self.log_start());
-        let is_cut =
-            |chunk: &&Chunk| chunk.first < from && chunk.holes > 0 && chunk.bytes <= COUNTED_BYTES_MAX.into();
-        let part = from..self.chunks_from(from).next().filter(is_cut)?.end;
-        Some((part.clone(), self.messages(&part)))
-    }
-
     /// The leader's next decision. `holds_horizon` keeps all tombstones for now.
     #[must_use]
     pub fn decide_compaction(
@@ -103,7 +88,7 @@ impl PartitionState {
         if compacted >= decision.below {
             // No record is replaced by one that may still be aborted.
             let is_unlimited = failpoints::is_enabled(Failpoint::OpenRecordsCompacted);
-            let limit = if is_unlimited { u64::MAX } else { self.visible_end() };
+            let limit = if is_unlimited { u64::MAX } else { self.visible_end().0 };
             let due = self.due_end(rules, time, decision.below).unwrap_or(0);
             decision.below = decision.below.max(due.min(limit));
             decision.clear_below = decision.clear_below.max(decision.below);

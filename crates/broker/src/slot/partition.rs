@@ -14,7 +14,7 @@ use super::marks::{CompactionMarks, CompactionState};
 use super::open_transactions::PartitionTransactions;
 use super::producers::{Admission, BatchMetadata, ProducerState, Producers};
 use super::progress::{ChangeContext, GroupProgress};
-use crate::command::{GroupChange, GroupRules};
+use crate::command::{DeletedMessages, GroupChange, GroupRules};
 
 /// Maximum size of an open partition in the encoded state.
 pub(super) const PARTITION_BYTES: usize = 70;
@@ -67,6 +67,9 @@ pub struct PartitionState {
     /// The same.
     #[serde(skip)]
     transactions: Option<Box<PartitionTransactions>>,
+    /// The number of offsets before the log start that had no message. Encoded in the same way.
+    #[serde(skip)]
+    pub(super) deleted_holes: u64,
 }
 
 impl PartitionState {
@@ -87,6 +90,12 @@ impl PartitionState {
         self.log_start
     }
 
+    /// A reader at this offset or a later one has missed no message.
+    #[must_use]
+    pub fn complete_from(&self) -> u64 {
+        self.log_start - self.deleted_holes
+    }
+
     /// The offset of the next record. All records below it are committed.
     #[must_use]
     pub fn next_offset(&self) -> u64 {
@@ -96,7 +105,7 @@ impl PartitionState {
     /// The stored records, as hcube's own readers see them.
     #[must_use]
     pub fn offsets(&self) -> Range<u64> {
-        self.log_start..self.visible_end()
+        self.log_start..self.visible_end().0
     }
 
     /// Timestamp of the newest record, in milliseconds since 1970; 0 without records.
@@ -136,24 +145,6 @@ impl PartitionState {
 
     pub(super) fn set_transactions(&mut self, transactions: PartitionTransactions) {
         self.transactions = Some(Box::new(transactions));
-    }
-
-    /// The number of committed records in a range of offsets. Within a chunk with holes or a transaction, it is estimated.
-    #[must_use]
-    pub fn messages(&self, range: &Range<u64>) -> u64 {
-        let range = range.start.max(self.log_start)..range.end.min(self.next_offset);
-        let chunks = self
-            .chunks_from(range.start)
-            .take_while(|chunk| self.may_have_holes() && chunk.first < range.end);
-        let holes = chunks.map(|chunk| {
-            let part = range.end.min(chunk.end).saturating_sub(range.start.max(chunk.first));
-            u64::try_from(u128::from(chunk.holes) * u128::from(part) / u128::from(chunk.end - chunk.first))
-                .unwrap_or(part)
-        });
-        range
-            .end
-            .saturating_sub(range.start)
-            .saturating_sub(holes.sum::<u64>() + self.uncommitted_records(&range))
     }
 
     /// About how many offsets from `first` on have this many records.
@@ -343,13 +334,19 @@ impl PartitionState {
     }
 
     /// Deletes records below an offset.
-    pub fn truncate_below(&mut self, offset: u64) {
-        self.log_start = self.log_start.max(offset.min(self.next_offset));
+    pub fn truncate_below(&mut self, offset: u64, messages: Option<&DeletedMessages>) {
+        let offset = offset.clamp(self.log_start, self.next_offset);
+        let messages_end = messages.map_or(offset, |messages| messages.end.min(offset));
+        self.deleted_holes =
+            offset - if messages_end > self.log_start { messages_end } else { self.complete_from() };
+        self.log_start = offset;
         while self.chunks.front().is_some_and(|chunk| chunk.end <= self.log_start) {
             self.chunks.pop_front();
         }
-        for progress in self.groups.values_mut() {
-            progress.truncate_below(self.log_start);
+        for (group, progress) in &mut self.groups {
+            let unfinished =
+                messages.and_then(|messages| messages.unfinished.iter().find(|(id, _)| id == group));
+            progress.truncate_below(self.log_start, unfinished.map_or(u64::MAX, |(_, count)| *count));
         }
         if let Some(transactions) = &mut self.transactions {
             transactions.aborted.truncate_below(self.log_start);

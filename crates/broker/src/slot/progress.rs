@@ -292,8 +292,8 @@ impl GroupProgress {
         removed.into_iter().map(|(run, _)| run).collect()
     }
 
-    /// Removes records that were deleted from the partition.
-    pub(super) fn truncate_below(&mut self, offset: u64) {
+    /// Removes records that were deleted from the partition. At most `messages_max` of the unfinished offsets had one.
+    pub(super) fn truncate_below(&mut self, offset: u64, messages_max: u64) {
         let deleted = 0..offset;
         let open = self.open_records();
         self.leased.remove(&deleted, |_| true);
@@ -301,7 +301,7 @@ impl GroupProgress {
         if self.dead.first().is_some_and(|first| first < offset) {
             self.remove_dead(&deleted);
         }
-        self.expired += open - self.open_records() + offset.saturating_sub(self.frontier);
+        self.expired += messages_max.min(open - self.open_records() + offset.saturating_sub(self.frontier));
         self.frontier = self.frontier.max(offset);
     }
 

@@ -28,6 +28,8 @@ enum Section {
     Compaction(PartitionId, CompactionState, Vec<u64>),
     Transactions(PartitionId, PartitionTransactions),
     TransactionalIds(TransactionalIds),
+    /// From [`hcube_core::feature::MESSAGE_COUNTS`] on.
+    DeletedHoles(PartitionId, u64),
 }
 
 impl SlotStateMachine {
@@ -45,6 +47,8 @@ impl SlotStateMachine {
             self.partitions()
                 .filter_map(|(id, state)| Some(Section::Transactions(id, state.transactions()?.clone()))),
         );
+        let after_holes = self.partitions().filter(|(_, state)| state.deleted_holes > 0);
+        sections.extend(after_holes.map(|(id, state)| Section::DeletedHoles(id, state.deleted_holes)));
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
         }
@@ -101,6 +105,9 @@ impl SlotStateMachine {
                         transactions.aborted = Default::default();
                     }
                     slot.partitions.get_mut(&id).ok_or(unknown)?.set_transactions(transactions);
+                }
+                Section::DeletedHoles(id, holes) => {
+                    slot.partitions.get_mut(&id).ok_or(unknown)?.deleted_holes = holes
                 }
                 Section::TransactionalIds(ids) => slot.transactional_ids = ids,
             }

@@ -79,7 +79,7 @@ mod tests {
             };
             slot.apply(2 + number, &publish);
         }
-        slot.apply(5, &SlotCommand::LogStart { partition: PARTITION, offset: 1 });
+        slot.apply(5, &SlotCommand::LogStart { partition: PARTITION, offset: 1, messages: None });
         slot.flushed(5, &BTreeSet::new(), Some(SortedFileId::default()));
         slot
     }

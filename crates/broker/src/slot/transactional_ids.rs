@@ -136,10 +136,10 @@ impl TransactionalIdState {
             }
             TransactionChange::Decide { producer, commits, fresh } => self.end(producer, commits, fresh)?,
             TransactionChange::Expire { serial: expired, fresh } => {
-                if serial == Some(expired)
-                    && self.decide(false)
-                    && !failpoints::is_enabled(Failpoint::TimeoutKeepsEpoch)
-                {
+                if serial != Some(expired) || !self.decide(false) {
+                    return Ok(TransactionAnswer::Nothing);
+                }
+                if !failpoints::is_enabled(Failpoint::TimeoutKeepsEpoch) {
                     self.fence(fresh);
                 }
             }

@@ -1,6 +1,7 @@
 //! A participant's side of transactions, as replicated state: which ones are open, and how far readers may read.
 
 use bytes::Bytes;
+use hcube_core::ends::VisibleEnd;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ProducerId;
 use hcube_core::record::Batch;
@@ -38,15 +39,15 @@ impl PartitionState {
         let end = match isolation {
             Isolation::Visible => visible,
             Isolation::Committed => stable,
-            Isolation::Uncommitted | Isolation::Unaborted => self.next_offset(),
+            Isolation::Uncommitted | Isolation::Unaborted | Isolation::Settled => self.next_offset(),
         };
         end.max(self.log_start())
     }
 
     /// Where the partition ends for hcube's own readers.
     #[must_use]
-    pub fn visible_end(&self) -> u64 {
-        self.end_for(Isolation::Visible)
+    pub fn visible_end(&self) -> VisibleEnd {
+        VisibleEnd(self.end_for(Isolation::Visible))
     }
 
     /// `None` if the partition has never had a transaction.
@@ -56,15 +57,6 @@ impl PartitionState {
             committed: self.end_for(Isolation::Committed),
             uncommitted: self.next_offset(),
         })
-    }
-
-    /// The number of stored records in the open and aborted transactions that begin in these offsets.
-    pub(super) fn uncommitted_records(&self, offsets: &std::ops::Range<u64>) -> u64 {
-        let Some(transactions) = self.transactions() else { return 0 };
-        let cleared = self.compaction().marks.cleared;
-        let aborted = transactions.aborted.all().iter().filter(|records| records.first >= cleared);
-        let all = transactions.open.iter().filter_map(|open| open.records.as_ref()).chain(aborted);
-        all.filter(|records| offsets.contains(&records.first)).map(|records| records.count).sum()
     }
 
     /// Appends an admitted batch, see [`Self::push`].
@@ -193,11 +185,23 @@ mod tests {
                 }
                 let stable = log.iter().position(|(open, _)| open.is_some()).unwrap_or(log.len());
                 prop_assert_eq!(state.end_for(Isolation::Committed), stable as u64);
-                let end = usize::try_from(state.visible_end()).unwrap();
+                let end = usize::try_from(state.visible_end().0).unwrap();
                 prop_assert!((visible..=stable).contains(&end) && (end == 0 || log[end - 1].1));
                 prop_assert!(stable < log.len() || log[end..].iter().all(|(_, is_committed)| !is_committed));
                 prop_assert_eq!(state.messages(&(0..u64::MAX)), log.iter().filter(|entry| entry.1).count() as u64);
                 visible = end;
+            }
+            let count = |from: u64| {
+                let rest = || log.iter().skip(usize::try_from(from).unwrap());
+                (rest().filter(|entry| entry.1).count() as u64, rest().filter(|entry| entry.0.is_some()).count() as u64)
+            };
+            for from in 0..=state.next_offset() {
+                let tally = state.tally(from);
+                prop_assert_eq!(tally.count.all() == 0, count(from) == (0, 0));
+                let (exact_from, exact) = tally.estimated.map_or((from, tally.count), |(part, rest)| (part.end, rest));
+                prop_assert_eq!((exact.committed, exact.open), count(exact_from));
+                state.truncate_below(from, state.deleted_messages(from).as_ref());
+                prop_assert_eq!(count(state.complete_from()), count(from), "a deleted message counts as a hole");
             }
         }
     }

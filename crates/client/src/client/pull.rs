@@ -49,10 +49,32 @@ impl Client {
         query: &PullQuery,
         has_times: bool,
     ) -> Result<(Vec<BatchFrame>, Cursor, HighWatermarks), Error> {
+        self.pull_frames(topic, query, if has_times { &[PullQuery::PRODUCER_TIME] } else { &[] }).await
+    }
+
+    /// Like [`Client::pull_batches`], but passes over open transactions instead of ending there. A cursor never returns to their
+    /// messages, so use it only to read a [cut](Client::cut). The last batch of a partition may have no messages.
+    ///
+    /// # Errors
+    /// Those of [`Client::pull_batches`].
+    pub async fn pull_behind_open(
+        &self,
+        topic: &Name,
+        query: &PullQuery,
+    ) -> Result<(Vec<BatchFrame>, Cursor, HighWatermarks), Error> {
+        self.pull_frames(topic, query, &[PullQuery::PRODUCER_TIME, PullQuery::BEHIND_OPEN]).await
+    }
+
+    async fn pull_frames(
+        &self,
+        topic: &Name,
+        query: &PullQuery,
+        flags: &[&str],
+    ) -> Result<(Vec<BatchFrame>, Cursor, HighWatermarks), Error> {
         let mut request = request(topic, query).accept(media::BATCH);
-        if has_times {
+        for flag in flags {
             let separator = if request.target.contains('?') { '&' } else { '?' };
-            request.target = format!("{}{separator}{}=true", request.target, PullQuery::PRODUCER_TIME);
+            request.target = format!("{}{separator}{flag}=true", request.target);
         }
         let response = self.read(request).await?;
         let (frames, next) = frames(&response)?;

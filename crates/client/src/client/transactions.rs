@@ -1,7 +1,8 @@
-//! The atomic publish, and the list of transactions.
+//! The atomic publish, the administration of transactions, and cuts.
 
 use bytes::Bytes;
-use hcube_api::transactions::{AtomicAck, AtomicQuery, TransactionList};
+use hcube_api::cut::{Cut, CutRequest};
+use hcube_api::transactions::{AbortOutcome, AbortTransaction, AtomicAck, AtomicQuery, TransactionList};
 use hcube_api::{media, paths};
 use hcube_core::record::Record;
 use hcube_core::topic::Name;
@@ -46,5 +47,26 @@ impl Client {
     /// `not-found` from peers of earlier versions; see [`Error`].
     pub async fn transactions(&self) -> Result<TransactionList, Error> {
         self.execute(&ApiRequest::get(paths::TRANSACTIONS)).await?.json()
+    }
+
+    /// Aborts the open transaction of a transactional ID, as its timeout would. Returns false if it has none.
+    ///
+    /// # Errors
+    /// `forbidden` without the right to publish to its topics; `not-found` from peers of earlier versions; see [`Error`].
+    pub async fn abort_transaction(&self, id: &str) -> Result<bool, Error> {
+        let mut body = AbortTransaction::default();
+        id.clone_into(&mut body.id);
+        let request = ApiRequest::new(Method::POST, paths::ABORT_TRANSACTION).json(&body).idempotent(false);
+        Ok(self.execute(&request).await?.json::<AbortOutcome>()?.aborted)
+    }
+
+    /// Returns the ends of some topics and the commits of their Kafka groups, with only whole transactions before them.
+    ///
+    /// # Errors
+    /// `forbidden` without the right to subscribe; `not-found` while a peer has an earlier version; see [`Error`].
+    pub async fn cut(&self, topics: &[Name]) -> Result<Cut, Error> {
+        let mut body = CutRequest::default();
+        body.topics = topics.to_vec();
+        self.execute(&ApiRequest::new(Method::POST, paths::CUT).json(&body).idempotent(true)).await?.json()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Batch, BatchError, BatchProducer, HEADER_BYTES, MAGIC, check_count, field_u32, kafka};
 use crate::failpoints::{self, Failpoint};
+use crate::ids::ProducerId;
 
 impl Batch {
     /// The records from this one on, in the same format and without a producer. Those of Kafka producers keep their timestamps and
@@ -23,6 +24,13 @@ impl Batch {
         let part =
             kafka::store_part(&mut out, &self.bytes.slice(HEADER_BYTES..), records, self.time_source())?;
         Ok(Self::with_kafka_header(out, &part, BatchProducer::default()))
+    }
+
+    /// The same batch with this producer, and without a sequence.
+    #[must_use]
+    pub fn of_producer(&self, id: ProducerId) -> Self {
+        let producer = BatchProducer { id, ..BatchProducer::default() };
+        Self::with_header(field_u32(&self.bytes, 0), self.bytes.to_vec(), self.records_count(), producer)
     }
 
     /// A batch with some of the records, in format version 1 and without a producer.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_broker::slot::SlotStateMachine;
+use hcube_broker::slot::{PartitionEnds, SlotStateMachine};
 use hcube_broker::transaction::{ProducerEpoch, Serial};
 use hcube_core::record::Record;
 
@@ -34,6 +34,8 @@ pub(crate) struct Attempted {
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub transactions: Vec<Attempted>,
+    /// The ends of all partitions, noted during a pause of commits.
+    pub cuts: Vec<Vec<PartitionEnds>>,
     decisions: BTreeMap<ProducerEpoch, BTreeMap<Serial, bool>>,
     reads: Vec<(u16, Range<u64>, Records)>,
 }
@@ -112,10 +114,34 @@ impl Ledger {
         );
     }
 
+    fn check_cuts(&self, transaction: &Attempted) {
+        let producer = transaction.producer.map(|producer| producer.number.into());
+        for cut in &self.cuts {
+            let contains = |(partition, offset, _): &&(u16, u64, Record)| {
+                let ends = &cut[usize::from(*partition)];
+                let is_open = ends
+                    .open
+                    .iter()
+                    .flatten()
+                    .any(|open| Some(open.producer.0) == producer && open.first <= *offset);
+                *offset < ends.stored.0 && !is_open
+            };
+            let count = transaction.records.iter().filter(contains).count();
+            check!(
+                "a cut has whole transactions",
+                count == 0 || count == transaction.records.len(),
+                "{cut:?} has {count} records of {transaction:?}"
+            );
+        }
+    }
+
     /// Compares all observations with the decisions. Call it when all transactions have ended.
     pub fn check(&self, is_compacted: bool) {
         for transaction in self.transactions.iter().filter(|transaction| transaction.producer.is_some()) {
             let is_committed = self.is_committed(transaction);
+            if is_committed {
+                self.check_cuts(transaction);
+            }
             check!(
                 "no fenced producer commits",
                 !is_committed || transaction.may_commit,

@@ -16,6 +16,7 @@ use super::single_topic::{
 };
 use super::{HEALING_US, Scenario, known_machines, restart_machines};
 use crate::admin::Administrator;
+use crate::clients::cutter::SimCutter;
 use crate::clients::transactional::{LedgerContext, SimTransactor, Starts};
 use crate::convergence::differences;
 use crate::invariants::ledger::{Attempted, HELD_PARTITION, Ledger};
@@ -55,6 +56,7 @@ enum LedgerClient {
         isolation: Isolation,
         next: u64,
     },
+    Cutter(SimCutter),
 }
 
 struct TransactionalRun {
@@ -85,6 +87,9 @@ impl TransactionalRun {
             .map(|id| LedgerClient::Transactor(id, Box::new(SimTransactor::new(id, id % 2 == 0))))
             .collect();
         clients.push(LedgerClient::Plain { partition: 0, sequence: 0, in_flight: None });
+        if once_in(&mut sim.streams.shape, 3) {
+            clients.push(LedgerClient::Cutter(SimCutter::default()));
+        }
         for partition in 0..=HELD_PARTITION {
             clients.extend(
                 [Isolation::Visible, Isolation::Committed].map(|isolation| LedgerClient::Reader {
@@ -155,6 +160,10 @@ impl TransactionalRun {
                 }
                 request
             }
+            LedgerClient::Cutter(cutter) if is_healing || (cutter.is_idle() && !once_in(context.rng, 8)) => {
+                return;
+            }
+            LedgerClient::Cutter(cutter) => cutter.request(&context),
             LedgerClient::Plain { in_flight: None, .. } if is_healing || !once_in(context.rng, 4) => return,
             LedgerClient::Plain { partition, sequence, in_flight } => {
                 let (_, records) = in_flight.get_or_insert_with(|| {
@@ -193,6 +202,12 @@ impl TransactionalRun {
                 let goes_on = result.is_ok();
                 producer.handle_result(&mut context, result);
                 if goes_on && !once_in(context.rng, 3) {
+                    self.send(number, &known_machines(&self.sim));
+                }
+            }
+            (LedgerClient::Cutter(cutter), result) => {
+                cutter.handle_result(&mut context, result);
+                if !cutter.is_idle() && !cutter.is_noting(SLOTS) {
                     self.send(number, &known_machines(&self.sim));
                 }
             }

@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use hcube_api::Problem;
 use hcube_api::messages::{Start, unknown_partition};
 use hcube_broker::request::StartPosition;
+use hcube_broker::transaction::Isolation;
 use hcube_core::limits::MESSAGE_BYTES_DEFAULT;
 use hcube_core::meta::{Topic, TypedSettings};
 
@@ -37,6 +38,13 @@ pub(crate) fn start_position(start: &Start, partition: u16) -> StartPosition {
     }
 }
 
+/// Which of the two [ends](hcube_core::ends) of a partition counts as the latest position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum End {
+    Visible,
+    Stored,
+}
+
 /// The offset of a position in each partition. `only` selects a single one.
 ///
 /// # Errors
@@ -46,6 +54,7 @@ pub(crate) async fn resolve_offsets(
     topic: &Arc<Topic>,
     start: &Start,
     only: Option<u16>,
+    end: End,
 ) -> Result<BTreeMap<u16, u64>, Problem> {
     match (start, only) {
         (_, Some(partition)) if partition >= topic.partitions => {
@@ -57,19 +66,14 @@ pub(crate) async fn resolve_offsets(
         (Start::Cursor(cursor), _) => cursor.check(topic.id, topic.partitions)?,
         _ => {}
     }
-    // Only the leader is sure to have the newest records.
-    let (broker, topic) = (broker.clone(), Arc::clone(topic));
     let skips_deleted = !matches!(start, Start::Offset(_));
     let partitions = only.map_or(0..topic.partitions, |partition| partition..partition + 1);
-    let reader = &TopicReader {
-        broker,
-        topic,
-        replica: None,
-        leader: true,
-        skips_deleted,
-        isolation: Default::default(),
-        may_lag: false,
+    let isolation = if end == End::Stored && broker.has_transactions() {
+        Isolation::Unaborted
+    } else {
+        Isolation::Visible
     };
+    let reader = &TopicReader { skips_deleted, isolation, ..TopicReader::at_leader(broker, topic) };
     let resolve = |partition| async move {
         match start_position(start, partition) {
             StartPosition::Earliest => Ok((partition, 0)),

@@ -46,6 +46,7 @@ fn required(endpoint: &Route) -> Required {
         | Op::MeasureLoad
         | Op::PublishAtomically
         | Op::ListTransactions
+        | Op::AbortTransaction
         | Op::ListKafkaGroups
         | Op::ListKafkaCommits
         | Op::ExchangeToken
@@ -70,6 +71,7 @@ fn required(endpoint: &Route) -> Required {
         | Op::ResetKafkaGroup
         | Op::StoreKafkaCommits
         | Op::ListKeys
+        | Op::TakeCut
         | Op::GetKey
         | Op::DeleteKafkaGroup => Required::Subscribe,
         Op::CreateTopic | Op::AlterTopic => Required::Create,
@@ -227,6 +229,7 @@ fn request(cube: &TestHypercube, vertex: usize, endpoint: &Route, token: Option<
         OperationId::AlterTopic => r#"{"retention":{}}"#,
         OperationId::RegisterPublisher => r#"{"name":"s"}"#,
         OperationId::RetryDead | OperationId::DiscardDead => r#"{"all":true}"#,
+        OperationId::TakeCut => r#"{"topics":["shop.orders"]}"#,
         OperationId::AcknowledgeGroup => "{}",
         OperationId::ResetGroup | OperationId::ResetKafkaGroup => r#"{"to":"latest"}"#,
         OperationId::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,

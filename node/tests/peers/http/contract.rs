@@ -14,6 +14,8 @@ fn request_body(endpoint: &Route) -> &'static str {
         Op::AlterTopic => r#"{"retention":{"bytes":1000000}}"#,
         Op::RegisterPublisher => r#"{"name":"s"}"#,
         Op::RetryDead | Op::DiscardDead => r#"{"all":true}"#,
+        Op::TakeCut => r#"{"topics":["t"]}"#,
+        Op::AbortTransaction => r#"{"id":"x"}"#,
         Op::AcknowledgeGroup => "{}",
         Op::ResetGroup | Op::ResetKafkaGroup => r#"{"to":"latest"}"#,
         Op::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,

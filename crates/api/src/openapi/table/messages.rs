@@ -165,6 +165,11 @@ fn pull() -> Route {
                 "Like `zone`, but without a redirect: for clients that choose a peer in their zone themselves.",
             ),
             query(
+                "behind_open",
+                of::<bool>(),
+                "Pass over the messages of open transactions, instead of ending there. Only for binary frames, to read a cut.",
+            ),
+            query(
                 "producer_time",
                 of::<bool>(),
                 "Add the time that a Kafka producer gave a message, as its header hcube-producer-time-ms. Binary frames of a pull contain such batches as they are stored.",

@@ -4,11 +4,12 @@ use http::Method;
 
 use super::super::endpoint::{ParameterLocation, RequestContent, Route, of};
 use super::super::operation::OperationId;
-use super::{ROUTING, json_response, parameter, problems, row};
+use super::{BODY, ROUTING, json_body, json_response, parameter, problems, row};
+use crate::cut::{Cut, CutRequest};
 use crate::error::Code;
 use crate::json::NameSchema;
 use crate::messages::IncomingMessage;
-use crate::transactions::{AtomicAck, TransactionList};
+use crate::transactions::{AbortOutcome, AbortTransaction, AtomicAck, TransactionList};
 use crate::{media, paths};
 
 const PUBLISH: [Code; 10] = [
@@ -67,6 +68,26 @@ pub(super) fn rows() -> Vec<Route> {
                 paths::TRANSACTIONS,
                 "List the transactions that have not ended",
             )
+        },
+        Route {
+            description: "Its producer gets the same errors as after a timeout. Needs the right to publish to its topics.",
+            request: json_body(of::<AbortTransaction>(), false),
+            responses: vec![json_response(200, "Whether it was open.", of::<AbortOutcome>())],
+            problems: problems(&[&[Code::InvalidName], &BODY, &ROUTING]),
+            ..row(
+                OperationId::AbortTransaction,
+                Method::POST,
+                paths::ABORT_TRANSACTION,
+                "Abort an open transaction",
+            )
+        },
+        Route {
+            description: "For backups. Each transaction is completely inside the cut or outside, with its offsets. Commits to these topics \
+                          wait meanwhile, for 5 seconds at most. Pull the messages with `behind_open`.",
+            request: json_body(of::<CutRequest>(), false),
+            responses: vec![json_response(200, "The cut.", of::<Cut>())],
+            problems: problems(&[&BODY, &ROUTING]),
+            ..row(OperationId::TakeCut, Method::POST, paths::CUT, "Get the ends of some topics at one moment")
         },
     ]
 }

@@ -60,7 +60,7 @@ impl Draft<'_> {
     fn next_take(&self, timers: &Timers, take: &Take, now_ms: u64) -> Result<Option<GroupChange>, Error> {
         // Records that this entry returns are handed out later, after their delay.
         let is_due = |first| self.applied.is_returned(first) && timers.is_due(first, now_ms);
-        let (rules, next_offset) = (self.context.rules, self.partition.visible_end());
+        let (rules, next_offset) = (self.context.rules, self.partition.visible_end().0);
         let Some(mut run) = self.progress().next_run(rules, next_offset, u64::MAX, is_due) else {
             return Ok(None);
         };

@@ -1,13 +1,15 @@
 //! Positions of consumer groups: how far they are behind.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use hcube_core::feature;
 use hcube_core::ids::ConsumerGroupId;
 
 use super::super::Peer;
 use super::GroupKey;
 use crate::request::{Answer, DeadRun, GroupPosition, GroupSummary, OpenRun};
-use crate::slot::PartitionState;
+use crate::slot::{GroupProgress, PartitionState};
 
 /// Limit of the dead runs in one response.
 const DEAD_RUNS_MAX: usize = 1_000;
@@ -26,14 +28,21 @@ impl Peer {
             let runs = progress.dead().overlapping(&(from..u64::MAX)).take(DEAD_RUNS_MAX);
             runs.map(|(run, dead)| DeadRun { first: run.start, end: run.end, dead: dead.clone() }).collect()
         });
-        Answer::Group { position, dead: dead.unwrap_or_default() }
+        let dead = dead.unwrap_or_default();
+        let counts = self.meta.feature_level >= feature::MESSAGE_COUNTS && position.lag > 0;
+        let Some(state) = state.filter(|state| counts && state.may_have_holes()) else {
+            return Answer::Group { position, dead };
+        };
+        let unread_from = state.group(group).map_or(0, unread_from);
+        let lag_before = state.group(group).map_or(0, |progress| state.unfinished(progress, unread_from));
+        Answer::EstimatedGroup { position, dead, unread_from, lag_before }
     }
 
     /// The first leased or failed runs of a consumer group, in a partition that this peer leads.
     pub(in crate::peer) fn open_runs(&self, key: GroupKey) -> Vec<OpenRun> {
         let Some(progress) = self.progress(key) else { return Vec::new() };
         let timers = self.group_queues.get(&key).map(|queue| &queue.timers);
-        let open = |run: std::ops::Range<u64>, is_leased, failures, end_ms: Option<u64>| {
+        let open = |run: Range<u64>, is_leased, failures, end_ms: Option<u64>| {
             let remaining_ms = end_ms.unwrap_or_default().saturating_sub(self.now.mono_ms);
             OpenRun { first: run.start, end: run.end, is_leased, failures, remaining_ms }
         };
@@ -92,24 +101,26 @@ impl GroupPosition {
     }
 }
 
+/// The frontier, or the start of the returned runs that reach it without a gap.
+fn unread_from(progress: &GroupProgress) -> u64 {
+    let join =
+        |last: Range<u64>, run: Range<u64>| if last.end == run.start { last.start..run.end } else { run };
+    let last = progress.returned().iter().map(|(run, _)| run).reduce(join);
+    last.filter(|last| last.end == progress.frontier()).map_or(progress.frontier(), |last| last.start)
+}
+
 fn position(partition: &PartitionState, group: ConsumerGroupId) -> GroupPosition {
-    let high_watermark = partition.visible_end();
-    let Some(progress) = partition.group(group) else {
-        let position = partition.log_start();
-        let lag = partition.messages(&(position..high_watermark));
-        let oldest_ms = partition.timestamp_at(position);
-        return GroupPosition { position, high_watermark, lag, oldest_ms, ..GroupPosition::default() };
-    };
+    let new = GroupProgress::new(partition.log_start(), false);
+    let progress = partition.group(group).unwrap_or(&new);
     let position = progress.oldest_unfinished();
-    let in_flight = progress.leased().records();
-    let returned: u64 = progress.returned().iter().map(|(run, _)| partition.messages(&run)).sum();
+    let lag = partition.unfinished(progress, u64::MAX);
     let failed = progress.returned().iter().filter(|(_, run)| run.failures > 0);
     GroupPosition {
         position,
-        high_watermark,
-        lag: partition.messages(&(progress.frontier()..high_watermark)) + in_flight + returned,
-        oldest_ms: partition.timestamp_at(position),
-        in_flight,
+        high_watermark: partition.visible_end().0,
+        lag,
+        oldest_ms: if lag > 0 { partition.next_message_ms(position) } else { None },
+        in_flight: progress.leased().records(),
         retrying: failed.map(|(run, _)| run.end - run.start).sum(),
         dead: progress.dead().records(),
         expired: progress.expired(),

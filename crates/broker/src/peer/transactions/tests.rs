@@ -52,7 +52,7 @@ fn with_open_transaction() -> (TestCluster, TopicRef) {
 fn ends(cluster: &TestCluster, topic: &TopicRef) -> (u64, u64) {
     let (shard, leader) = cluster.slot_of(topic);
     let state = cluster.peers[&leader].slots[&shard].slot.partition((topic.id, 0)).unwrap();
-    (state.visible_end(), state.isolated_ends().unwrap().committed)
+    (state.visible_end().0, state.isolated_ends().unwrap().committed)
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn deleted_records_count_as_expired() {
     let mut log = Log::new(false);
     let (lease, _) = log.take(10).unwrap();
     log.settle(DeliveryOutcome::Done, lease, 0..4);
-    log.progress.truncate_below(12);
+    log.progress.truncate_below(12, u64::MAX);
     assert_eq!((log.progress.expired(), log.progress.oldest_unfinished()), (8, 12));
     assert_eq!(log.take(1).unwrap().1, 12..13);
 }
