@@ -35,13 +35,26 @@ pub struct PeerDisk {
     pub total_bytes: Option<u64>,
     /// Whether the peer refuses messages for lack of space.
     pub full: bool,
+    /// How the compactions of the peer keep up. Below feature level 4, only the responding peer reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<PeerCompaction>,
+}
+
+/// How the compactions of a peer keep up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PeerCompaction {
+    /// Number of partitions whose last compaction has failed. The log of the peer has the cause.
+    pub failing_partitions: u64,
+    /// How long the oldest compaction or erasure has been due, in milliseconds.
+    pub behind_ms: u64,
 }
 
 impl PeerDisk {
     /// Creates an empty disk of unknown size.
     #[must_use]
     pub fn new(label: Label) -> Self {
-        Self { label, message_bytes: 0, free_bytes: None, total_bytes: None, full: false }
+        Self { label, message_bytes: 0, free_bytes: None, total_bytes: None, full: false, compaction: None }
     }
 }
 

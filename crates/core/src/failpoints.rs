@@ -121,13 +121,17 @@ pub enum Failpoint {
     PreviousProducerForgotten,
     /// A move by load is judged by the last minutes alone.
     EarlierLoadIgnored,
+    /// An erasure leaves the old log segments that sorted files pin.
+    PinnedSegmentsNotErased,
+    /// A transaction that aborts after a clearing has passed it counts as cleared.
+    LateAbortForgotten,
     /// A coordinator commits transactions during a pause.
     CommitDuringPause,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 58] = [
+    pub const ALL: [Self; 60] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -186,6 +190,8 @@ impl Failpoint {
         Self::PreviousProducerForgotten,
         Self::CommitDuringPause,
         Self::EarlierLoadIgnored,
+        Self::PinnedSegmentsNotErased,
+        Self::LateAbortForgotten,
     ];
 }
 

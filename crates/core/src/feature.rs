@@ -49,8 +49,14 @@ pub const SCATTERED_KEYS: u32 = 4;
 pub const ORDERED_OFFSETS: u32 = 4;
 /// The state of transactions counts for their tenants.
 pub const TRANSACTION_SHARES: u32 = 4;
-/// Consumer groups store when a retry is due.
-pub const RETRY_TIMES: u32 = 4;
+/// A compaction splits a batch that has grown, so replicas may differ in where their batches begin.
+pub const SPLIT_BATCHES: u32 = 4;
+/// Stored zstd batches may have a window above 8 MiB.
+pub const LARGE_WINDOWS: u32 = 4;
+/// Aborted records are cleared behind an open transaction too.
+pub const EARLY_CLEARING: u32 = 4;
+/// Peers request the health of each other's compactions.
+pub const COMPACTION_REPORTS: u32 = 4;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -55,6 +55,7 @@ impl InjectedBug {
                     | F::TombstoneWaitNotRestarted
                     | F::HoleNotCut
                     | F::SkipPassesRecord
+                    | F::PinnedSegmentsNotErased
             )
         )
     }
@@ -71,6 +72,7 @@ impl InjectedBug {
                     | F::AbortedKeysMapped
                     | F::NoAbortedInSnapshots
                     | F::UnclearedRecordsKept
+                    | F::LateAbortForgotten
                     | F::CompleteBeforeMarkers
                     | F::EndingNotResumed
                     | F::EndIgnoresSerial

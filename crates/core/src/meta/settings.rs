@@ -134,6 +134,12 @@ pub struct CompactionRules {
 }
 
 impl CompactionRules {
+    /// [`Self::lag_max_ms`], unless it stands for no limit, as Kafka's default does.
+    #[must_use]
+    pub fn deadline_ms(&self) -> Option<u64> {
+        (self.lag_max_ms < i64::MAX.cast_unsigned()).then_some(self.lag_max_ms)
+    }
+
     /// Reads the rules, if the topic is compacted. One that is missing or malformed has Kafka's default.
     #[must_use]
     pub fn of(annotations: &Annotations) -> Option<Self> {

@@ -85,7 +85,7 @@ pub enum KafkaBatchError {
     /// The batch is too large, perhaps only after decompression.
     #[error(
         "the batch is too large: it may have {MESSAGE_BYTES_MAX} bytes, and after decompression as many in each message and \
-         {DECOMPRESSED_BYTES_MAX} in all (a quarter of that with snappy)"
+         {DECOMPRESSED_BYTES_MAX} in all (a quarter of that with snappy, or with zstd above level 19)"
     )]
     TooLarge,
     /// The codec is unknown, or this program was built without decompression.
@@ -156,6 +156,13 @@ impl KafkaBatch {
     #[must_use]
     pub fn is_compressed(&self) -> bool {
         codec(&self.bytes) != 0
+    }
+
+    /// Whether only peers from [`feature::LARGE_WINDOWS`](crate::feature::LARGE_WINDOWS) on can decompress the records.
+    #[cfg(feature = "compression")]
+    #[must_use]
+    pub fn has_large_window(&self) -> bool {
+        compression::has_large_window(codec(&self.bytes), &self.bytes[HEADER_BYTES..])
     }
 
     /// Whether the batch belongs to a transaction.

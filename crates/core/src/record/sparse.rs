@@ -20,13 +20,15 @@ use super::{
 };
 use crate::codec::length_u32;
 use crate::failpoints::{self, Failpoint};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, SPARSE_BATCH_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, MESSAGE_BYTES_MAX, SPARSE_BATCH_BYTES_MAX};
 
 /// How many of the selected records a new batch takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Size {
     /// All, compressed as before.
     Stored,
+    /// As many as are sure to fit into a stored batch, but at least one. Compressed as before.
+    Fitting,
     /// As many as a client can receive at once, but at least one. Uncompressed.
     Part,
 }
@@ -144,6 +146,23 @@ impl Batch {
         }
     }
 
+    /// Like [`Self::retain`], but records that have grown too much for one batch become several. Together these cover the same offsets.
+    ///
+    /// # Errors
+    /// Those of [`Self::each_key`]. No item follows an error.
+    pub fn retain_split(&self, deltas: &[u32]) -> impl Iterator<Item = Result<Self, BatchError>> {
+        let (mut first, end) = (0, self.records_count());
+        std::iter::from_fn(move || {
+            if first == end {
+                return None;
+            }
+            let mut kept = deltas[deltas.partition_point(|delta| *delta < first)..].iter().peekable();
+            let batch = self.select(first..end, Size::Fitting, |delta| kept.next_if_eq(&&delta).is_some());
+            first = batch.as_ref().map_or(end, |batch| first + batch.records_count());
+            Some(batch)
+        })
+    }
+
     /// [`Self::part`] for a range of a batch with holes.
     pub(super) fn sparse_part(&self, range: Range<u32>) -> Result<Self, BatchError> {
         let range = range.start..range.end.min(self.records_count());
@@ -200,7 +219,7 @@ impl Batch {
         let (mut out, mut taken) = (vec![0; HEADER_BYTES], Vec::new());
         let source = dense.bytes.slice(HEADER_BYTES..);
         let mut kafka = if dense.is_kafka() {
-            Some((kafka::records_from(&source, 0)?, KafkaSelection::new(&source, size == Size::Stored)))
+            Some((kafka::records_from(&source, 0)?, KafkaSelection::new(&source, size != Size::Part)))
         } else {
             None
         };
@@ -221,7 +240,13 @@ impl Batch {
             let bytes = selection
                 .as_ref()
                 .map_or(Ok(out.len() + body.len()), |selection| selection.bytes_with(body))?;
-            if is_full(bytes, &taken) {
+            // The limits of stored batches leave room for what the encoder still holds, and for the bits of the offsets.
+            let has_grown = size == Size::Fitting
+                && !taken.is_empty()
+                && selection
+                    .as_ref()
+                    .is_some_and(|selection| selection.stored_bytes() + body.len() > MESSAGE_BYTES_MAX);
+            if has_grown || is_full(bytes, &taken) {
                 span = new_delta;
                 break;
             }

@@ -12,12 +12,33 @@ use super::KafkaBatchError;
 /// The header of the blocks that Java clients write with snappy: a magic number and two versions.
 const SNAPPY_BLOCKS: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_BYTES: usize = 16;
-/// Bytes of a decompressed snappy block. Most clients write a batch as one block, which cannot be read in parts.
-const SNAPPY_BLOCK_BYTES_MAX: usize = 32 << 20;
+/// Decompressed bytes that a decoder may keep: a snappy block, which is a whole batch for most clients, or a large window of zstd.
+const KEPT_BYTES_MAX: usize = 32 << 20;
 /// Bytes of the snappy blocks that are written, as in Java.
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
-/// A zstd decoder may need to look back 2^23 bytes.
+/// Up to level 19, a zstd decoder may need to look back 2^23 bytes.
 const WINDOW_LOG_MAX: u32 = 23;
+/// The window of level 22. A decoder only touches as much of its window as it has decompressed.
+const LARGE_WINDOW_LOG_MAX: u32 = 27;
+
+/// The window that the first frame of zstd declares, in bytes (RFC 8878, 3.1.1.1). 0 if there is no such frame.
+fn window_bytes(input: &[u8]) -> u64 {
+    const SINGLE_SEGMENT: u8 = 1 << 5;
+    let [0x28, 0xB5, 0x2F, 0xFD, flags, window, ..] = *input else { return 0 };
+    if flags & SINGLE_SEGMENT != 0 {
+        return zstd::zstd_safe::get_frame_content_size(input).ok().flatten().unwrap_or(0);
+    }
+    (8 + u64::from(window & 7)) << (7 + (window >> 3))
+}
+
+pub(super) fn has_large_window(codec: u16, input: &[u8]) -> bool {
+    codec == 4 && window_bytes(input) > 1 << WINDOW_LOG_MAX
+}
+
+/// How many of `limit` bytes may be decompressed, so that the memory of the decoder stays small.
+pub(super) fn decompressed_bytes_max(codec: u16, input: &[u8], limit: usize) -> usize {
+    if has_large_window(codec, input) { limit.min(KEPT_BYTES_MAX) } else { limit }
+}
 
 /// A reader of `input` for the codec in the attributes of its batch. Its error has the kind `FileTooLarge` if it would have to
 /// allocate more than `limit` bytes at once.
@@ -28,12 +49,15 @@ pub(super) fn decoder(
 ) -> Result<Box<dyn Read + Send>, KafkaBatchError> {
     Ok(match codec {
         1 => Box::new(MultiGzDecoder::new(input.reader())),
-        2 => Box::new(SnappyDecoder::new(input, limit.min(SNAPPY_BLOCK_BYTES_MAX))),
+        2 => Box::new(SnappyDecoder::new(input, limit.min(KEPT_BYTES_MAX))),
         3 => Box::new(lz4_flex::frame::FrameDecoder::new(input.reader())),
+        4 if window_bytes(&input) > 1 << LARGE_WINDOW_LOG_MAX => return Err(KafkaBatchError::TooLarge),
         4 => {
+            let window_log =
+                if has_large_window(codec, &input) { LARGE_WINDOW_LOG_MAX } else { WINDOW_LOG_MAX };
             let mut decoder =
                 zstd::Decoder::with_buffer(input.reader()).map_err(|_| KafkaBatchError::Corrupt)?;
-            decoder.window_log_max(WINDOW_LOG_MAX).map_err(|_| KafkaBatchError::Corrupt)?;
+            decoder.window_log_max(window_log).map_err(|_| KafkaBatchError::Corrupt)?;
             Box::new(decoder)
         }
         _ => return Err(KafkaBatchError::UnknownCompression),
@@ -112,6 +136,15 @@ impl Encoder {
             }),
             Self::Lz4(encoder) => encoder.write_all(bytes),
             Self::Zstd(encoder) => encoder.write_all(bytes),
+        }
+    }
+
+    pub fn written_bytes(&self) -> usize {
+        match self {
+            Self::Gzip(encoder) => encoder.get_ref().len(),
+            Self::Snappy(out) => out.len(),
+            Self::Lz4(encoder) => encoder.get_ref().len(),
+            Self::Zstd(encoder) => encoder.get_ref().len(),
         }
     }
 

@@ -34,6 +34,8 @@ pub(in super::super) struct RecordReader {
 impl RecordReader {
     /// Reads records that have at most `limit` bytes after decompression.
     pub(super) fn new(codec: u16, encoded: Bytes, limit: usize) -> Result<Self, KafkaBatchError> {
+        #[cfg(feature = "compression")]
+        let limit = super::compression::decompressed_bytes_max(codec, &encoded, limit);
         let (buffer, decoder) = match codec {
             0 => (encoded, None),
             #[cfg(feature = "compression")]

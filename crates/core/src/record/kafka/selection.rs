@@ -47,6 +47,15 @@ impl<'b> KafkaSelection<'b> {
             .max(self.checked.plain_bytes + RecordOutline::of(body)?.plain_bytes()))
     }
 
+    /// Size of the records so far, without the last block, which the encoder may still hold.
+    pub fn stored_bytes(&self) -> usize {
+        #[cfg(feature = "compression")]
+        if let Some(encoder) = &self.encoder {
+            return encoder.written_bytes() + self.records.len();
+        }
+        self.records.len()
+    }
+
     pub fn push(&mut self, offset_delta: u32, body: &[u8]) -> Result<(), KafkaBatchError> {
         let record = RecordOutline::of(body)?;
         write_renumbered(&mut self.records, &mut self.start, offset_delta.into(), body)?;

@@ -288,6 +288,49 @@ mod compression {
         }
     }
 
+    /// A stream of zstd, whose header declares the window whatever the size of the records.
+    fn with_window(window_log: u32, records: &[Record]) -> Bytes {
+        let batch = encoded(records);
+        let mut encoder = zstd::Encoder::new(batch[..HEADER_BYTES].to_vec(), 1).unwrap();
+        encoder.window_log(window_log).unwrap();
+        encoder.long_distance_matching(true).unwrap();
+        encoder.write_all(&batch[HEADER_BYTES..]).unwrap();
+        let mut out = encoder.finish().unwrap();
+        out[CHECKED_FROM + 1] |= 4;
+        sealed(out)
+    }
+
+    #[test]
+    fn large_windows_are_accepted_while_little_of_them_is_used() {
+        let records = vec![Record { value: vec![7; 1 << 20].into(), ..Record::default() }; 33];
+        for (window_log, count, is_accepted) in
+            [(23, 33, true), (25, 1, true), (27, 31, true), (24, 33, false), (28, 1, false)]
+        {
+            let sent = with_window(window_log, &records[..count]);
+            assert_eq!(KafkaBatch::parse(sent.clone()).unwrap().has_large_window(), window_log > 23);
+            let read = store(sent).and_then(|batch| batch.records()).map(|read| read.len());
+            assert_eq!(read, if is_accepted { Ok(count) } else { Err(KafkaBatchError::TooLarge.into()) });
+        }
+    }
+
+    #[test]
+    fn records_that_grow_in_a_compaction_are_split() {
+        let mut rng = crate::rng::Rng::new(1);
+        let value = (0..400_000).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        let records = vec![Record { value, ..Record::default() }; 10];
+        let stored = store(with_window(23, &records)).unwrap();
+        let deltas = [1, 2, 3, 5, 6, 7, 8];
+        assert!(matches!(stored.retain(&deltas), Err(BatchError::TooLarge(_))));
+        let (mut first, mut found) = (0, Vec::new());
+        for batch in stored.retain_split(&deltas) {
+            let batch = Batch::parse(batch.unwrap().bytes().clone()).unwrap();
+            assert!(batch.records().unwrap().iter().all(|record| *record == records[0]));
+            found.extend(batch.deltas().map(|delta| first + delta));
+            first += batch.records_count();
+        }
+        assert_eq!((first, found), (10, deltas.to_vec()));
+    }
+
     #[test]
     fn the_blocks_of_java_clients_are_decompressed() {
         let records = [Record { value: vec![7; 1000].into(), ..Record::default() }];
