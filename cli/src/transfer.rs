@@ -4,6 +4,8 @@ pub mod compaction;
 pub mod groups;
 pub mod size_limit;
 pub mod snapshot;
+pub mod time_order;
+mod waves;
 pub mod writer;
 
 use std::collections::BTreeMap;

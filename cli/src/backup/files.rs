@@ -3,6 +3,8 @@
 //! `SHA256SUMS` is written last, so a backup without it is incomplete. It has the format of `sha256sum`. People may have
 //! edited the files and made the checksums again.
 
+mod runs;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -271,6 +273,18 @@ impl BackupReader {
         }
         let other = found.into_keys().next()?;
         Some(format!("{file} has messages in partition {other}, which the topic did not have"))
+    }
+
+    /// Reads the messages of a topic in the order of their leaders' times, and those of each partition in order.
+    pub async fn messages_by_time(
+        &self,
+        topic: &TopicBackup,
+    ) -> anyhow::Result<impl Iterator<Item = anyhow::Result<ExactMessage>>> {
+        let path = self.directory.join(&topic.file);
+        let context = || format!("cannot read {}", path.display());
+        let mut merged =
+            runs::MergedRuns::new(File::open(&path).with_context(context)?).await.with_context(context)?;
+        Ok(std::iter::from_fn(move || merged.take().transpose()))
     }
 
     /// Reads the messages of a topic, those of each partition in order.

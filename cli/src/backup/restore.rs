@@ -236,7 +236,7 @@ impl Restore<'_> {
         let mut writer = TopicWriter::new(&self.client, &topic.name, topic.max_message_bytes).await?;
         let present = self.client.describe_topic(&topic.name).await?.retention.bytes;
         writer.protect_from_retention(present.and(topic.retention.bytes).or(present));
-        for message in self.backup.messages(topic)? {
+        for message in self.backup.messages_by_time(topic).await? {
             let message = message?;
             positions.count(message.partition, message.offset);
             if take(&mut restored, message.partition) {

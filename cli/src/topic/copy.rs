@@ -15,6 +15,7 @@ use serde_json::json;
 use crate::args::topic::CopyArgs;
 use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
 use crate::transfer::snapshot::{self, SnapshotReader};
+use crate::transfer::time_order::TimeOrderedReader;
 use crate::transfer::writer::TopicWriter;
 use crate::transfer::{compaction, new_topic};
 
@@ -33,7 +34,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     // The target is only created if the source can be read.
     let client = connection.patient_client()?;
     let mut reader = SnapshotReader::new(&client, &source);
-    let first = reader.next_chunk().await?;
+    let messages = TimeOrderedReader::open(&mut reader).await?;
     let (details, is_new) = open_target(&client, &source, to, output).await?;
     let target = &details.topic;
     let mut positions = Positions::new(&groups, &kafka_groups);
@@ -50,7 +51,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     let is_aligned = source.topic.partitions.len() == target.partitions.len();
     let bar = output.progress_bar(source.messages(), "messages");
     let copied = tokio::select! {
-        copied = copy(&client, (&mut reader, first, &mut positions), (&details, retention_bytes), is_aligned, (&bar, output)) => copied,
+        copied = copy(&client, (messages, &mut positions), (&details, retention_bytes), is_aligned, (&bar, output)) => copied,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     // Finishing moves the bar to its end.
@@ -118,10 +119,9 @@ async fn open_target(
     Ok((snapshot::details(client, to).await?, is_new))
 }
 
-/// Copies `messages`, and then the rest of the reader.
 async fn copy(
     client: &Client,
-    (reader, mut messages, positions): (&mut SnapshotReader, Vec<ExactMessage>, &mut Positions),
+    (mut messages, positions): (TimeOrderedReader<'_>, &mut Positions),
     (TopicDetails { topic: target, partitioner, .. }, retention_bytes): (&TopicDetails, Option<u64>),
     is_aligned: bool,
     (bar, output): (&ProgressBar, &Output),
@@ -129,18 +129,15 @@ async fn copy(
     let partitions = u16::try_from(target.partitions.len())?;
     let mut writer = TopicWriter::new(client, &target.name, None).await?;
     writer.protect_from_retention(retention_bytes);
-    while !messages.is_empty() {
-        for ExactMessage { partition, offset, record, .. } in messages {
-            positions.count(partition, offset);
-            let partition = match &record.key {
-                _ if is_aligned => partition,
-                Some(key) => partitioner.unwrap_or_default().partition(key, partitions),
-                None => u16::try_from((u64::from(partition) + offset) % u64::from(partitions))?,
-            };
-            writer.add(partition, record).await?;
-            bar.inc(1);
-        }
-        messages = reader.next_chunk().await?;
+    while let Some(ExactMessage { partition, offset, record, .. }) = messages.next().await? {
+        positions.count(partition, offset);
+        let partition = match &record.key {
+            _ if is_aligned => partition,
+            Some(key) => partitioner.unwrap_or_default().partition(key, partitions),
+            None => u16::try_from((u64::from(partition) + offset) % u64::from(partitions))?,
+        };
+        writer.add(partition, record).await?;
+        bar.inc(1);
     }
     writer.finish(output).await
 }

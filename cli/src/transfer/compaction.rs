@@ -73,7 +73,7 @@ pub fn report_partitioner(source: Option<Partitioner>, target: &TopicDetails, ou
     if source != own && target.topic.partitions.len() > 1 {
         let topic = &target.topic.name;
         output.info(format_args!(
-            "{topic} has the partitioner {own}, but its messages come from a topic with {source}; if reads by key miss them, use \
+            "{topic} has the partitioner {own}, but its messages come from a topic with {source}; to keep each key in one partition, use \
              `hcube topic alter {topic} --partitioner {source}`"
         ));
     }

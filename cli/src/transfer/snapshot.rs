@@ -20,6 +20,7 @@ use super::compaction::{had_transactions, was_compacted};
 
 /// How long to wait until all partitions have a leader. An election takes about three seconds.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+pub const PULL_BYTES: u32 = 4 << 20;
 
 /// Describes a topic when the offsets of all its partitions are known.
 pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetails> {
@@ -132,14 +133,20 @@ impl SnapshotReader {
     /// # Errors
     /// [`Overtaken`], and those of the client.
     pub async fn next_chunk(&mut self) -> anyhow::Result<Vec<ExactMessage>> {
+        let messages = self.read(None, PULL_BYTES).await?;
+        if messages.is_empty() {
+            self.check_compaction().await?;
+        }
+        Ok(messages)
+    }
+
+    async fn read(&mut self, only: Option<u16>, bytes: u32) -> anyhow::Result<Vec<ExactMessage>> {
+        let is_open =
+            |at: &PartitionReader| !at.is_finished() && only.is_none_or(|only| only == at.read.partition);
         let mut deadline = Instant::now() + LEADER_TIMEOUT;
         let mut messages = Vec::new();
-        while messages.is_empty() {
-            if self.partitions.iter().all(PartitionReader::is_finished) {
-                self.check_compaction().await?;
-                break;
-            }
-            let (frames, next, marks) = self.pull().await?;
+        while messages.is_empty() && self.partitions.iter().any(is_open) {
+            let (frames, next, marks) = self.pull(only, bytes).await?;
             if !frames.is_empty() {
                 deadline = Instant::now() + LEADER_TIMEOUT;
             }
@@ -165,6 +172,11 @@ impl SnapshotReader {
         Ok(messages)
     }
 
+    /// Returns about this many bytes of one partition, or nothing at its end. After the last partition, call [`Self::next_chunk`] for its checks.
+    pub async fn next_chunk_of(&mut self, partition: u16, bytes: u32) -> anyhow::Result<Vec<ExactMessage>> {
+        self.read(Some(partition), bytes).await
+    }
+
     /// What was read of each partition.
     pub fn partitions(&self) -> Vec<ReadPartition> {
         self.partitions.iter().map(|partition| partition.read).collect()
@@ -186,12 +198,17 @@ impl SnapshotReader {
         if self.partitions.iter().any(is_passed) { Err(Overtaken::Tombstones.into()) } else { Ok(()) }
     }
 
-    async fn pull(&mut self) -> anyhow::Result<(Vec<BatchFrame>, Cursor, HighWatermarks)> {
+    async fn pull(
+        &mut self,
+        partition: Option<u16>,
+        max_bytes: u32,
+    ) -> anyhow::Result<(Vec<BatchFrame>, Cursor, HighWatermarks)> {
         let from = Some(self.from.clone());
         let query = PullQuery {
             from,
             limit: PullQuery::LIMIT_MAX,
-            max_bytes: 4 << 20,
+            partition,
+            max_bytes,
             wait_ms: 500,
             ..PullQuery::default()
         };

@@ -1,6 +1,7 @@
-//! Publishes messages with their times, each once and in the order of its partition.
+//! Publishes messages with their times, each once and in the order of its partition. The last message of a key becomes its newest one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Code;
@@ -9,8 +10,10 @@ use hcube_cli_common::output::{Output, grouped, message_count};
 use hcube_client::{Client, Name};
 use hcube_core::limits::BATCH_RECORDS_MAX;
 use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
+use tokio::time::{Instant, sleep_until};
 
 use super::size_limit::SizeLimit;
+use super::waves;
 
 /// Size of a batch, unless it has a single message. It is within the default of Kafka's consumers.
 const BATCH_BYTES: usize = 900 << 10;
@@ -22,6 +25,10 @@ const CONCURRENCY: usize = 16;
 const RECORD_BYTES_MIN: u64 = 7;
 /// Retention lets a partition exceed its size limit by less than this share.
 const EXCESS_SHARE: u64 = 32;
+/// The pause before a wave outlasts the differences between the clocks of the leaders. It gets shorter if a buffer has many waves.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSES_OF_BUFFER: Duration = Duration::from_secs(5);
 
 pub struct TopicWriter<'w> {
     client: &'w Client,
@@ -29,7 +36,11 @@ pub struct TopicWriter<'w> {
     limit: SizeLimit<'w>,
     producer: BatchProducer,
     partitions: BTreeMap<u16, PartitionWriter>,
+    /// With their partitions and sizes.
+    buffered: Vec<(u16, ExactRecord, usize)>,
     buffered_bytes: usize,
+    /// When the last wave with keys was acknowledged.
+    last_wave: Option<Instant>,
     /// The size limit of a partition at the start, and now.
     retention_bytes: Option<(u64, u64)>,
 }
@@ -60,7 +71,9 @@ impl<'w> TopicWriter<'w> {
             limit,
             producer,
             partitions: BTreeMap::new(),
+            buffered: Vec::new(),
             buffered_bytes: 0,
+            last_wave: None,
             retention_bytes: None,
         })
     }
@@ -83,7 +96,7 @@ impl<'w> TopicWriter<'w> {
         let bytes = plain.encoded_bytes() + 24;
         let writer = self.partitions.entry(partition).or_default();
         writer.bytes += plain.payload_bytes() as u64 + RECORD_BYTES_MIN;
-        writer.records.push((record, bytes));
+        self.buffered.push((partition, record, bytes));
         self.buffered_bytes += bytes + size_of::<ExactRecord>();
         if self.buffered_bytes >= BUFFER_BYTES { self.flush().await } else { Ok(()) }
     }
@@ -127,6 +140,28 @@ impl<'w> TopicWriter<'w> {
     async fn flush(&mut self) -> anyhow::Result<()> {
         self.raise_retention().await?;
         self.buffered_bytes = 0;
+        let keys: Vec<_> =
+            self.buffered.iter().map(|(partition, record, _)| (*partition, record.key.as_deref())).collect();
+        let has_keys = keys.iter().any(|(_, key)| key.is_some());
+        let mut by_wave = BTreeMap::<usize, Vec<_>>::new();
+        for (wave, message) in waves::assign(&keys).into_iter().zip(self.buffered.drain(..)) {
+            by_wave.entry(wave).or_default().push(message);
+        }
+        let pause = (PAUSES_OF_BUFFER / u32::try_from(by_wave.len().max(1))?).clamp(PAUSE_MIN, PAUSE_MAX);
+        for wave in by_wave.into_values() {
+            for (partition, record, bytes) in wave {
+                self.partitions.entry(partition).or_default().records.push((record, bytes));
+            }
+            if let Some(last) = self.last_wave.filter(|_| self.partitions.len() > 1) {
+                sleep_until(last + pause).await;
+            }
+            self.publish_wave().await?;
+            self.last_wave = has_keys.then(Instant::now);
+        }
+        Ok(())
+    }
+
+    async fn publish_wave(&mut self) -> anyhow::Result<()> {
         let (client, topic, producer) = (self.client, self.topic, self.producer);
         let flushes = self
             .partitions
