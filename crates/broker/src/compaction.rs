@@ -26,6 +26,8 @@ pub struct CompactionStep {
     pub file: SortedFileId,
     /// The step ends with the chunk that reaches this many written bytes.
     pub bytes_max: u64,
+    /// Whether a batch that grows too much becomes several. Otherwise the step fails.
+    pub may_split: bool,
 }
 
 /// Result of a [`CompactionStep`].

@@ -64,6 +64,8 @@ pub struct Config {
     pub merge: MergePolicy,
     /// Bytes that one step of a compaction writes, unless a single chunk has more. It needs that much free space.
     pub compaction_step_bytes: u64,
+    /// Least time between two rounds of erasure, in milliseconds.
+    pub erasure_interval_ms: u64,
     /// With more aborted transactions in a slot, the records of the oldest ones are cleared. With four times as many, no transaction
     /// begins there.
     pub aborted_max: usize,
@@ -89,6 +91,7 @@ impl Default for Config {
             slot_state_bytes_max: limits::SLOT_STATE_BYTES_MAX,
             merge: MergePolicy::default(),
             compaction_step_bytes: 64 << 20,
+            erasure_interval_ms: 60_000,
             aborted_max: 4_096,
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
@@ -174,6 +177,8 @@ pub enum Event {
     /// This sorted file pins a log segment that holds little live data. Its batches should be copied, so that the
     /// segment can be deleted.
     UnderusedSegment(SortedFileId),
+    /// Result of an [`Action::RenewLog`], with the sorted files that still pin old segments.
+    LogRenewed(BTreeSet<SortedFileId>),
     /// Result of an [`Action::Receive`]: the file's metadata once the file is complete and durable.
     Received { file: SortedFileId, result: Result<Option<SortedFileMeta>, ReceiveError> },
     /// An output of the coordinator.
@@ -233,6 +238,8 @@ pub enum Action {
     },
     /// Delete files without references.
     RemoveFiles(Vec<SortedFileId>),
+    /// Replace all files of the log, then report [`Event::LogRenewed`].
+    RenewLog,
     /// Pass an input to the coordinator, then report its outputs as [`Event::Coordinator`].
     Coordinator(CoordinatorInput),
 }
@@ -302,6 +309,8 @@ pub struct Flush {
 pub enum ShardState {
     Metadata(Arc<Meta>),
     Slot(Box<SlotStateMachine>),
+    /// The flush only rewrites files. Its index is 0, and the next flush stores the state.
+    Omitted,
 }
 
 /// Consecutive records of a partition to write to a sorted file.

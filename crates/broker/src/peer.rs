@@ -7,7 +7,7 @@
 //!   for Kafka's groups. `zones` keeps reads in their zone, and `freshness` decides which followers may serve them.
 //! - Replication: `apply` applies committed entries, `membership` and `conf_step` change configurations, `staging`
 //!   installs snapshots, `flush` moves records from the log to sorted files, `retention` deletes them,
-//!   `compaction` removes those that a later one with the same key replaces.
+//!   `compaction` removes those that a later one with the same key replaces, and `erasure` their last copies.
 //! - Transactions: `transactions` coordinates them, `participant` adds batches and markers, `transaction_calls` has the requests between both.
 //! - `load` measures publishes, and moves slots away from peers that have too many.
 //! - `tick` runs all periodic work.
@@ -23,6 +23,7 @@ mod compaction;
 mod conf_step;
 mod consumer_groups;
 mod coordinator;
+mod erasure;
 mod flush;
 mod force_recovery;
 mod forward;
@@ -208,6 +209,7 @@ impl Peer {
             }
             Event::Compacted(result) => self.compaction_stepped(result),
             Event::UnderusedSegment(file) => self.rewrite_file(file),
+            Event::LogRenewed(pinning) => self.compactions.erasure.log_renewed(pinning, &self.slots),
             Event::Received { file, result } => self.received(file, result),
             Event::Coordinator(output) => self.coordinator_output(output),
         }

@@ -16,6 +16,7 @@ mod open;
 mod preallocate;
 mod reclaim;
 mod recycle;
+mod renewal;
 mod reserve;
 mod shard_index;
 mod write_batch;
@@ -75,6 +76,9 @@ pub struct Log<D: Disk> {
     switch_segment: bool,
     write_heavy: bool,
     recycled: Vec<RecycledFile<D>>,
+    /// Segments below this number may be in recycled files, with old entries behind their frames.
+    reused_below: u64,
+    renewal: Option<renewal::Renewal>,
     /// A file for the next segment when the disk has no space for one.
     reserve: Option<Arc<D::File>>,
     /// Where the next frame is written. Its segment is the active one.

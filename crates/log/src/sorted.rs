@@ -130,6 +130,13 @@ pub fn remove_sorted<D: Disk>(disk: &D, id: SortedFileId) -> io::Result<()> {
     }
 }
 
+/// The sorted files that pin a segment below this number.
+pub(crate) fn files_pinning_below<D: Disk>(disk: &D, end: u64) -> io::Result<BTreeSet<SortedFileId>> {
+    let names = list_or_empty(disk, DIR)?;
+    let pins = names.iter().filter_map(|name| SortedFileId::with_pinned_segment(name));
+    Ok(pins.filter(|(_, segment)| *segment < end).map(|(id, _)| id).collect_tree())
+}
+
 /// Lists sorted files that are not in `referenced`: a crash between writing a file and its base leaves them behind.
 /// Also removes unfinished files, and pinned segments without an index.
 ///

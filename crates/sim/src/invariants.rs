@@ -6,6 +6,7 @@ pub(crate) mod clocks;
 mod committed;
 mod committed_reads;
 mod configurations;
+pub(crate) mod erased;
 mod leaders;
 pub(crate) mod ledger;
 mod members;

@@ -347,6 +347,13 @@ impl Simulation {
         self.meet_others(at);
         self.update_links(at);
         self.invite_unbound(at);
+        // An idle log has no writes that would advance its renewal.
+        if self.machines[at]
+            .process()
+            .is_some_and(|process| process.log.is_renewing() && !process.reported_full)
+        {
+            self.check_full_disk(at);
+        }
         self.handle_event(at, Event::Tick);
         let Some(process) = self.machines[at].process_mut() else { return };
         process.ticks += 1;

@@ -7,9 +7,10 @@ use std::sync::PoisonError;
 use hcube_broker::compaction::{CompactionStep, StepResult};
 use hcube_broker::slot::{AbortedBatches, Chunk, ChunkLocation};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature::SPLIT_BATCHES;
 use hcube_core::key::{KeyDigest, KeyHasher};
 use hcube_core::record::kafka::NO_TIMESTAMP;
-use hcube_core::record::{Batch, greatest_timestamp_ms};
+use hcube_core::record::{Batch, BatchError, greatest_timestamp_ms};
 use hcube_log::SortedFileMeta;
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{Row, SortedWriter};
@@ -279,9 +280,25 @@ impl<D: Disk> Storage<D> {
         for row in self.batches(step, chunk.first..chunk.end, file, chunk)? {
             let (row, batch) = row?;
             let batch = match filter.survivors(&row, &batch)? {
-                Some(deltas) if !deltas.is_empty() => {
-                    batch.retain(&deltas).map_err(|error| damaged(&row, &error))?
+                Some(deltas) if !deltas.is_empty() && step.may_split => {
+                    out.skip_to(row.base_offset)?;
+                    let mut base_offset = row.base_offset;
+                    for part in batch.retain_split(&deltas) {
+                        let part = part.map_err(|error| damaged(&row, &error))?;
+                        out.write(Row { base_offset, ..row.clone() }, &part)?;
+                        base_offset = out.next;
+                    }
+                    continue;
                 }
+                Some(deltas) if !deltas.is_empty() => batch.retain(&deltas).map_err(|error| match error {
+                    BatchError::TooLarge(bytes) => damaged(
+                        &row,
+                        &format!(
+                            "it grows to {bytes} bytes, and splitting it needs feature level {SPLIT_BATCHES}"
+                        ),
+                    ),
+                    error => damaged(&row, &error),
+                })?,
                 None if batch.messages_count() > 0 => batch,
                 _ => {
                     out.template.timestamp_ms = row.timestamp_ms;

@@ -160,6 +160,7 @@ impl<D: Disk> Storage<D> {
         let Flush { index, state, merged, .. } = flush;
         Ok(match state {
             ShardState::Metadata(meta) => Flushed { file, state: meta.encode(), files: BTreeSet::new() },
+            ShardState::Omitted => Flushed { file, state: Bytes::new(), files: BTreeSet::new() },
             ShardState::Slot(mut slot) => {
                 slot.flushed(index, &merged, file.map(|file| file.id));
                 Flushed { file, state: slot.encode(), files: slot.files() }

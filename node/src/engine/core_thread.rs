@@ -258,6 +258,7 @@ impl Core {
         let outputs = &self.outputs;
         match action {
             Action::Write(write) => outputs.log_job(LogJob::Write(write)),
+            Action::RenewLog => outputs.log_job(LogJob::Renew),
             Action::Send { to, frame } => outputs.links.send(to, frame),
             Action::Reply { id, reply } => self.replies_due.push((id, reply)),
             Action::Coordinator(input) => self.coordinator_due.push(input),

@@ -47,6 +47,8 @@ pub(super) enum LogJob<D: Disk> {
     Write(Write),
     /// The result of a segment preallocation.
     Preallocated(PreallocatedSegment<D>),
+    /// Replace all files of the log.
+    Renew,
     /// Stop after all earlier jobs.
     Stop,
 }
@@ -166,6 +168,10 @@ impl<D: Disk> LogThread<D> {
                     self.failed("cannot preallocate a log segment", &error);
                 }
             }
+            LogJob::Renew => {
+                self.metrics.dequeued(Queue::Log);
+                self.log.renew();
+            }
             LogJob::Stop => {
                 self.metrics.dequeued(Queue::Log);
                 return false;
@@ -269,6 +275,7 @@ impl<D: Disk> LogThread<D> {
                 Err(error) => return self.failed("the write-ahead log failed", &error),
             }
         }
+        self.advance_renewal();
         // Also on a full disk: a successful preallocation shows that there is space again.
         self.request_allocation();
         if now > self.last_write + DELETE_RECYCLED_AFTER
@@ -289,6 +296,20 @@ impl<D: Disk> LogThread<D> {
         self.throttle.set_disabled(full || stats.sealed_segments >= UNTHROTTLED_SEGMENTS);
         self.metrics.update_log(&stats);
         self.report_space(now);
+    }
+
+    fn advance_renewal(&mut self) {
+        // Writes that wait for space may be older than the renewal.
+        if !self.pending.is_empty() {
+            return;
+        }
+        match self.log.advance_renewal() {
+            Ok(Some(pinning)) => self.core.event(Event::LogRenewed(pinning)),
+            Ok(None) | Err(WriteError::Full) => {}
+            // If the log itself has failed, the next step reports that.
+            Err(WriteError::Io(error)) => tracing::warn!(%error, "cannot erase old log files"),
+            Err(error) => self.failed("the write-ahead log failed", &error),
+        }
     }
 
     fn report_space(&mut self, now: Instant) {

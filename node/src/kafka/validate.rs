@@ -49,6 +49,10 @@ pub(super) async fn validate(
     producer: BatchProducer,
     mut sent: KafkaBatch,
 ) -> Result<Batch, KafkaError> {
+    if sent.has_large_window() && broker.handle.meta().feature_level < feature::LARGE_WINDOWS {
+        let detail = needs_level("zstd above level 19", feature::LARGE_WINDOWS).detail;
+        return Err(KafkaError::exactly(ErrorCode::InvalidRecord, detail));
+    }
     let bytes = sent.bytes_count();
     let too_large = || {
         let limit = settings.message_bytes_max.unwrap_or(BATCH_BYTES_DEFAULT);

@@ -23,7 +23,7 @@ impl CompactionMetrics {
         r.register("compaction_failures", "Passes that failed; the log of the peer has the cause", self.failures.clone());
         r.register("compaction_removed_messages", "Replaced messages, expired tombstones and aborted messages that were removed", self.removed_messages.clone());
         r.register_with_unit("compaction_removed", "Size of the removed messages", Unit::Bytes, self.removed_bytes.clone());
-        r.register_with_unit("compaction_behind", "How long a partition has been due for compaction on this peer; the longest of them", Unit::Seconds, self.behind_seconds.clone());
+        r.register_with_unit("compaction_behind", "How long a compaction or an erasure has been due on this peer; the longest of them", Unit::Seconds, self.behind_seconds.clone());
     }
 
     pub fn update(&self, Status { compactions, compaction_behind_ms, .. }: &Status) {

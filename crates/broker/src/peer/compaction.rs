@@ -10,6 +10,7 @@ use hcube_core::meta::settings::CompactionRules;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use super::Peer;
+use super::erasure::Erasure;
 use super::replica::SlotReplica;
 use crate::Action;
 use crate::command::{PartitionId, SlotCommand};
@@ -33,6 +34,7 @@ pub(super) struct Compactions {
     last: Option<PartitionKey>,
     pass: Option<Pass>,
     pub counts: CompactionCounts,
+    pub erasure: Erasure,
 }
 
 /// What the compactions of a peer have done since it started.
@@ -47,6 +49,7 @@ pub struct CompactionCounts {
 #[derive(Debug, Clone, Copy)]
 struct Due {
     since_ms: u64,
+    /// 0 unless the last pass has failed.
     retry_tick: u64,
 }
 
@@ -73,9 +76,16 @@ impl Compactions {
         self.pass.as_ref().is_some_and(|pass| pass.key.0 == shard && pass.file.is_some())
     }
 
-    /// How long the oldest decision has been waiting, in milliseconds.
+    /// The next file to rewrite for an erasure.
+    pub fn next_to_erase(&mut self, now_ms: u64, retry_ms: u64) -> Option<SortedFileId> {
+        let reading = self.pass.as_ref().and_then(|pass| pass.file).map(|file| file.shard);
+        self.erasure.next_file(now_ms, retry_ms, |shard| Some(shard) == reading)
+    }
+
+    /// How long the oldest decision or erasure has been waiting, in milliseconds.
     pub fn behind_ms(&self, now_ms: u64) -> u64 {
-        self.due.values().map(|due| now_ms - due.since_ms).max().unwrap_or(0)
+        let since_ms = self.due.values().map(|due| due.since_ms).chain(self.erasure.unfinished_since_ms());
+        since_ms.min().map_or(0, |since_ms| now_ms - since_ms)
     }
 
     pub fn add_due(&mut self, key: PartitionKey, now_ms: u64) {
@@ -86,7 +96,10 @@ impl Compactions {
 impl Pass {
     fn new(key: PartitionKey, state_id: u64, state: &PartitionState) -> Self {
         let (decision, marks) = (state.compaction().decision, state.compaction().marks);
-        let compacted = marks.compacted.max(state.log_start());
+        // The first chunk may have a value and its tombstone below the log start.
+        let first = state.chunks().next().filter(|_| decision.below > state.log_start());
+        let compacted =
+            marks.compacted.max(first.map_or(u64::MAX, |chunk| chunk.first).min(state.log_start()));
         let dirty = compacted..decision.below.max(compacted);
         // A tombstone goes only after the values of its key, so that each state between two steps is right.
         let mut horizon = decision.horizon.min(compacted);
@@ -94,8 +107,7 @@ impl Pass {
             horizon = decision.below.saturating_sub(1);
         }
         let clear_below = decision.clear_below;
-        let aborted =
-            state.aborted().map(|list| list.within(&(marks.cleared..clear_below))).unwrap_or_default();
+        let aborted = state.aborted().map(|list| list.within(&(0..clear_below))).unwrap_or_default();
         let next = if dirty.is_empty() && aborted.end() == 0 { marks.purged } else { 0 };
         Self { key, state_id, dirty, is_mapped: false, horizon, aborted, clear_below, next, file: None }
     }
@@ -180,7 +192,8 @@ impl Peer {
             let by_key = rules.flatten().zip(time);
             let mut decision =
                 by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));
-            decision.clear_below = decision.clear_below.max(state.decide_clearing(is_crowded));
+            decision.clear_below =
+                decision.clear_below.max(state.decide_clearing(is_crowded, self.meta.feature_level));
             (decision != before).then_some(SlotCommand::Compact { partition, decision })
         };
         for command in replica.slot.partitions().filter_map(decide).collect::<Vec<_>>() {
@@ -189,8 +202,13 @@ impl Peer {
         }
     }
 
-    /// Finds the work that came with a restart or a snapshot.
+    /// Finds the work that came with a restart or a snapshot, and begins a round of erasure if one is due.
     pub(super) fn find_due_compactions(&mut self) {
+        let erasure = &mut self.compactions.erasure;
+        erasure.observe(&self.meta, &self.slots, self.last_state_id);
+        if erasure.begin_round(self.now.mono_ms, self.config.erasure_interval_ms) {
+            self.actions.push(Action::RenewLog);
+        }
         for (shard, replica) in &self.slots {
             for (partition, _) in replica.slot.partitions().filter(|(_, state)| state.has_compaction_work()) {
                 self.compactions.add_due((*shard, partition), self.now.mono_ms);
@@ -234,6 +252,7 @@ impl Peer {
                         chunks,
                         file,
                         bytes_max,
+                        may_split: self.meta.feature_level >= feature::SPLIT_BATCHES,
                     }));
                     pass.file = Some(file);
                 }
@@ -317,6 +336,7 @@ impl Peer {
             replica.has_new_chunks = true;
             self.flushes.request_if_idle(shard);
         }
+        self.compactions.erasure.compacted(partition.0, &result.replaced);
         let counts = &mut self.compactions.counts;
         for (old, new) in &result.replaced {
             counts.removed_records += new.holes.saturating_sub(old.holes);
@@ -326,6 +346,7 @@ impl Peer {
             self.compactions.pass = Some(Pass { next, ..pass });
         } else {
             counts.passes += 1;
+            self.compactions.due.entry(pass.key).and_modify(|due| due.retry_tick = 0);
             if replica.slot.partition(partition).is_some_and(|state| !state.has_compaction_work()) {
                 self.compactions.due.remove(&pass.key);
             }

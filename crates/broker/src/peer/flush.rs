@@ -112,6 +112,13 @@ impl Peer {
     /// Starts the next flush, unless one is in progress.
     pub(super) fn start_next_flush(&mut self) {
         while self.flushes.in_progress.is_none() {
+            if self.flushes.requested.is_empty()
+                && let Some(file) =
+                    self.compactions.next_to_erase(self.now.mono_ms, self.config.erasure_interval_ms)
+            {
+                self.rewrite_alone(file);
+                continue;
+            }
             let Some((shard, merges)) = self.flushes.take_next() else { return };
             if shard == ShardId::META {
                 self.flush_metadata();
@@ -119,6 +126,15 @@ impl Peer {
                 self.flush_slot(shard, merges);
             }
         }
+    }
+
+    /// Copies the live records of a file. With newer ones from the log, the copy would grow and be due again in each round of erasure.
+    fn rewrite_alone(&mut self, file: SortedFileId) {
+        let replica = self.slots.get(&file.shard).filter(|replica| replica.files.contains_key(&file));
+        let Some(state_id) = replica.map(|replica| replica.state_id) else { return };
+        let merged = BTreeSet::from([file]);
+        let inputs = self.flush_inputs(file.shard, 0, &merged);
+        self.start_flush(file.shard, 0, state_id, ShardState::Omitted, inputs, merged);
     }
 
     fn flush_metadata(&mut self) {
@@ -141,7 +157,7 @@ impl Peer {
         if indexes.applied == indexes.base && !merges {
             return;
         }
-        let inputs = self.flush_inputs(shard, &merged);
+        let inputs = self.flush_inputs(shard, u64::MAX, &merged);
         let Some(replica) = self.slots.get(&shard) else { return };
         let (state_id, state) = (replica.state_id, ShardState::Slot(Box::new(replica.slot.clone())));
         self.start_flush(shard, indexes.applied, state_id, state, inputs, merged);
@@ -175,11 +191,11 @@ impl Peer {
         chosen
     }
 
-    /// The records in the shard's log and in these files, by partition and offset.
-    fn flush_inputs(&self, shard: ShardId, merged: &BTreeSet<SortedFileId>) -> Vec<FlushInput> {
+    /// The records in the shard's log up to an index and in these files, by partition and offset.
+    fn flush_inputs(&self, shard: ShardId, index: u64, merged: &BTreeSet<SortedFileId>) -> Vec<FlushInput> {
         let Some(replica) = self.slots.get(&shard) else { return Vec::new() };
         let moves = |chunk: &&Chunk| match chunk.location {
-            ChunkLocation::Log(_) => true,
+            ChunkLocation::Log(at) => at <= index,
             ChunkLocation::File(id) => merged.contains(&id),
         };
         let mut inputs = Vec::new();
@@ -232,6 +248,11 @@ impl Peer {
         if let Some(replica) = self.slots.get_mut(shard) {
             replica.files.extend(file.map(|file| (file.id, file)));
             replica.slot.flushed(*index, merged, file.map(|file| file.id));
+            if state.is_empty() {
+                // See `ShardState::Omitted`.
+                replica.has_new_chunks = true;
+                return self.flushes.request(vec![*shard]);
+            }
             replica.state_bytes = state.len();
             // Keep the files that the new base or the current state refers to.
             let mut used = replica.slot.files();
@@ -288,7 +309,7 @@ impl Peer {
 }
 
 impl super::SlotReplica {
-    fn file_usage(&self) -> Vec<FileUsage> {
+    pub(super) fn file_usage(&self) -> Vec<FileUsage> {
         let live = self.slot.live_bytes();
         let usage = |file: &SortedFileMeta| FileUsage {
             file: *file,

@@ -67,7 +67,7 @@ pub(super) struct SlotReplica {
     pub live_bytes: u64,
     /// Size of the deleted batches in sorted files.
     pub dead_bytes: u64,
-    /// Whether a compaction has changed chunks since the last flush began.
+    /// Whether a compaction or an erasure has changed chunks since the last flush began.
     pub has_new_chunks: bool,
     /// The tick at which records were last sent to a replica that catches up.
     pub records_sent_tick: Option<u64>,

@@ -127,7 +127,9 @@ impl Staging {
         let log_start = self.state.partition(id).map_or(0, PartitionState::log_start);
         let before = self.copies.marks(self.copies.own(own, id, log_start), id);
         let may_miss_tombstone = before.is_some_and(|before| before.compacted < piece.dropped);
-        if may_miss_tombstone && !failpoints::is_enabled(Failpoint::OwnRecordsKept) {
+        // An earlier sender has split the first batch, and this one has not.
+        let overlaps = self.received_chunks().any(|(of, chunk)| of == id && chunk.end > from);
+        if overlaps || (may_miss_tombstone && !failpoints::is_enabled(Failpoint::OwnRecordsKept)) {
             self.discard(id);
             self.find_missing(own);
             return false;
@@ -139,6 +141,11 @@ impl Staging {
         self.copies.marks.entry(id).and_modify(|marks| *marks = marks.with(piece)).or_insert(piece);
         self.copies.compacted.extend(sender.map(|_| id));
         true
+    }
+
+    fn received_chunks(&self) -> impl Iterator<Item = (PartitionId, Chunk)> {
+        let complete = self.received.iter().flat_map(|(id, chunks)| chunks.iter().map(|chunk| (*id, *chunk)));
+        complete.chain(self.writing.iter().flat_map(|writing| writing.chunks.iter().copied()))
     }
 
     /// Uses neither the local nor the received records of a partition.
@@ -166,9 +173,7 @@ impl Staging {
             self.discard(id);
         }
         let mut received: BTreeMap<PartitionId, u64> = BTreeMap::new();
-        let complete = self.received.iter().flat_map(|(id, chunks)| chunks.iter().map(|chunk| (*id, *chunk)));
-        let writing = self.writing.iter().flat_map(|writing| writing.chunks.iter().copied());
-        for (id, chunk) in complete.chain(writing) {
+        for (id, chunk) in self.received_chunks() {
             let end = received.entry(id).or_default();
             *end = chunk.end.max(*end);
         }
@@ -451,10 +456,12 @@ impl Peer {
         let envelope = staging.envelope.clone().with_snapshot_data(data.encode());
         self.shards.step(staging.from, envelope);
         self.process_shards();
-        if self.slots.get(&shard).is_some_and(|replica| replica.state_id == state_id) {
-            // The snapshot was rejected, for example because another leader has a newer one.
-            self.actions.push(Action::RemoveFiles(staging.into_files()));
+        let mut unused = staging.into_files();
+        // The snapshot may have been rejected, for example because another leader has a newer one.
+        if self.slots.get(&shard).is_none_or(|replica| replica.state_id != state_id) {
+            unused.retain(|id| data.files.iter().all(|file| file.id != *id));
         }
+        self.actions.push(Action::RemoveFiles(unused));
     }
 
     /// Cancels the installation of a snapshot and deletes the files written for it.
@@ -558,39 +565,4 @@ fn chunk_of(batches: &[StoredBatch]) -> Option<Chunk> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::tests::{TestCluster, batch, publish};
-    use super::*;
-
-    #[test]
-    fn a_replica_that_lacks_records_does_not_report_them_as_deleted() {
-        let mut cluster = TestCluster::new(3);
-        let topic = cluster.create_topic("orders");
-        let (shard, leader) = cluster.slot_of(&topic);
-        let fetch = |node| Request::FetchRecords { node, shard, partition: (topic.id, 0), from: 0, end: 1 };
-        assert_eq!(cluster.request(leader, fetch(leader)).result, Err(Error::ReplicaNotFound));
-        cluster.request(leader, publish(&topic, batch(1, 0, 1))).result.unwrap();
-        assert_eq!(cluster.request(leader, fetch(NodeId(9))).result, Err(Error::ReplicaNotFound));
-    }
-
-    #[test]
-    fn a_snapshot_frees_the_files_that_it_replaces_without_a_further_write() {
-        let mut cluster = TestCluster::new(3);
-        let topic = cluster.create_topic("orders");
-        let (shard, leader) = cluster.slot_of(&topic);
-        let follower = cluster.follower(shard);
-        let replica = cluster.peers.get_mut(&follower).unwrap().slots.get_mut(&shard).unwrap();
-        let id = SortedFileId { shard, replica: replica.replica, generation: 1 };
-        replica.files.insert(id, SortedFileMeta { id, bytes: 1, batch_bytes: 1, crc: 0 });
-        let empty = SnapshotData { state: replica.slot.encode(), files: Vec::new() };
-
-        cluster.isolated.insert(follower);
-        cluster.request(leader, publish(&topic, batch(1, 0, 1))).result.unwrap();
-        let shards = &mut cluster.peers.get_mut(&leader).unwrap().shards;
-        let index = shards.indexes(shard).unwrap().applied;
-        shards.flush(shard, index, empty);
-        cluster.isolated.clear();
-        cluster.wait_until(|cluster| cluster.peers[&follower].shards.indexes(shard).unwrap().base == index);
-        assert_eq!(cluster.removed_files, [id]);
-    }
-}
+mod tests;

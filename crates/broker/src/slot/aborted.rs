@@ -4,10 +4,11 @@
 
 use std::ops::Range;
 
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ProducerId;
 use serde::{Deserialize, Serialize};
 
-/// An aborted transaction with more bytes is cleared soon, because each reader would have to read them.
+/// Aborted transactions with more bytes together are cleared soon, because a single read might have to pass them all.
 const KEPT_BYTES_MAX: u64 = 64 << 20;
 
 /// The batches of one transaction: all those of its producer between two offsets.
@@ -59,11 +60,26 @@ impl AbortedList {
         self.forgotten = gone.map(|records| records.end).fold(self.forgotten, u64::max);
     }
 
-    /// How far to clear: large transactions, and the older half if the slot has too many.
-    pub(super) fn due_end(&self, is_crowded: bool) -> u64 {
+    /// Handles the marker of the last abort. If a clearing has passed that transaction while it was open, it now ends with the marker.
+    /// So it stays in the list until a later clearing.
+    pub(super) fn extend_if_passed(&mut self, clear_below: u64, marker_end: u64) {
+        let passed = self.all.last_mut().filter(|records| records.first < clear_below);
+        if let Some(records) = passed.filter(|_| !failpoints::is_enabled(Failpoint::LateAbortForgotten)) {
+            records.end = marker_end;
+        }
+    }
+
+    /// How far to clear: all if those beyond `decided` are large together, and the older half if the slot has too many.
+    pub(super) fn due_end(&self, decided: u64, is_crowded: bool) -> u64 {
+        let bytes: u64 = self.all.iter().filter(|one| one.end > decided).map(|one| one.bytes).sum();
         let older = if is_crowded { self.all.len().div_ceil(2) } else { 0 };
-        let due = self.all.iter().enumerate().filter(|(at, one)| *at < older || one.bytes > KEPT_BYTES_MAX);
-        due.map(|(_, records)| records.end).max().unwrap_or(0)
+        let count = if bytes > KEPT_BYTES_MAX { self.all.len() } else { older };
+        self.all[..count].iter().map(|records| records.end).max().unwrap_or(0)
+    }
+
+    /// The end of the transactions that begin below an offset.
+    pub(super) fn end_of_begun(&self, below: u64) -> u64 {
+        self.all.iter().filter(|one| one.first < below).map(|one| one.end).max().unwrap_or(0)
     }
 
     /// The offsets from this one on in which batches may be aborted: in order, and without overlaps.
@@ -145,10 +161,25 @@ mod tests {
     }
 
     #[test]
+    fn transactions_are_cleared_by_the_sum_of_their_bytes() {
+        let mut list = list();
+        list.all.iter_mut().for_each(|records| records.bytes = KEPT_BYTES_MAX / 2);
+        assert_eq!([list.due_end(0, false), list.due_end(6, false)], [24, 0]);
+    }
+
+    #[test]
+    fn a_transaction_that_a_clearing_has_passed_waits_for_the_next_one() {
+        let mut list = list();
+        list.extend_if_passed(30, 41);
+        list.forget_below(30);
+        assert_eq!((list.all().len(), list.end_of_begun(30)), (1, 41));
+    }
+
+    #[test]
     fn the_older_half_is_cleared_and_then_forgotten() {
         let mut list = list();
         assert_eq!(list.spans(0), [0..9, 20..24]);
-        assert_eq!([list.due_end(false), list.due_end(true)], [0, 9]);
+        assert_eq!([list.due_end(0, false), list.due_end(0, true)], [0, 9]);
         list.forget_below(21);
         assert_eq!((list.all().len(), list.forgotten()), (1, 9));
     }

@@ -1,10 +1,11 @@
 //! Decides how far to compact a partition.
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::meta::settings::CompactionRules;
 
 use super::marks::{CompactionDecision, CompactionState};
-use super::partition::{Chunk, PartitionState};
+use super::partition::{Chunk, ChunkLocation, PartitionState};
 use crate::transaction::Isolation;
 
 /// The newest records stay as they are for this long, so that readers who keep up see every change.
@@ -39,9 +40,12 @@ impl PartitionState {
 
     /// How far the leader wants aborted records to be cleared. `is_crowded` is whether the slot has too many.
     #[must_use]
-    pub fn decide_clearing(&self, is_crowded: bool) -> u64 {
-        self.aborted()
-            .map_or(0, |aborted| aborted.due_end(is_crowded).min(self.end_for(Isolation::Committed)))
+    pub fn decide_clearing(&self, is_crowded: bool, feature_level: u32) -> u64 {
+        let Some(aborted) = self.aborted() else { return 0 };
+        let decided = self.compaction().decision.clear_below;
+        let stable = self.end_for(Isolation::Committed);
+        let limit = if feature_level >= feature::EARLY_CLEARING { u64::MAX } else { stable };
+        aborted.due_end(decided, is_crowded).min(limit).max(aborted.end_of_begun(decided).min(stable))
     }
 
     /// Whether this replica may still have a value whose tombstone is gone on another one, or is waiting to go. A reader that received the
@@ -115,7 +119,14 @@ impl PartitionState {
         let has_ratio = dirty_bytes as f64 >= rules.dirty_ratio * (dirty_bytes + clean_bytes) as f64;
         let is_worthwhile = dirty_bytes >= DIRTY_BYTES_MIN.min(rules.segment_bytes)
             || is_older(oldest, SMALL_AFTER_MS.min(rules.segment_ms));
-        end.filter(|_| (has_ratio && is_worthwhile) || is_older(oldest, rules.lag_max_ms))
+        // A chunk has the time of its newest record. In a file, its others may be as old as the chunk before it.
+        let is_joined = matches!(oldest.location, ChunkLocation::File(_)) && oldest.end - oldest.first > 1;
+        let is_uncertain = is_joined && rules.deadline_ms().is_some();
+        let before = self.chunks().take_while(|chunk| chunk.end <= below).last();
+        let is_overdue = is_older(oldest, rules.lag_max_ms)
+            || (is_uncertain && before.is_none_or(|before| is_older(before, rules.lag_max_ms)));
+        // A compaction below 1 removes nothing. But from the first decision on, no newer records join the oldest chunk.
+        end.filter(|_| (has_ratio && is_worthwhile) || is_overdue).or(is_uncertain.then_some(1))
     }
 }
 
@@ -199,6 +210,24 @@ mod tests {
             [0, 0, 0, 0]
         );
         assert_eq!(decide(10, 2_200_000, false), 9);
+    }
+
+    #[test]
+    fn merges_do_not_postpone_the_maximum_lag() {
+        let rules = CompactionRules { lag_max_ms: 300_000, dirty_ratio: 1.0, ..RULES };
+        let batch = Batch::build(BatchProducer::default(), &[Record::default()]).unwrap();
+        let file = hcube_log::SortedFileId::default();
+        let mut state = PartitionState::default();
+        for count in 1..200 {
+            let now_ms = 10_000 * count;
+            state.push(&batch, now_ms, count);
+            state.flushed(count, &[file].into(), Some(file));
+            let decision = state.decide_compaction(&rules, at(now_ms), false);
+            state.compaction_mut().decision.advance(decision, count);
+            state.compaction_mut().marks.compacted = decision.below;
+            let oldest_ms = 10_000 * (decision.below + 1);
+            assert!(now_ms <= oldest_ms + rules.lag_max_ms + SPARED_MS, "{decision:?} at {now_ms}");
+        }
     }
 
     #[test]

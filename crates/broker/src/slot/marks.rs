@@ -18,7 +18,7 @@ pub struct CompactionMarks {
     pub dropped: u64,
     /// Below this offset, it has no tombstone. At most `dropped`.
     pub purged: u64,
-    /// Below this offset, it has no aborted record.
+    /// Below this offset, it has no aborted record, except of transactions that end later.
     pub cleared: u64,
 }
 

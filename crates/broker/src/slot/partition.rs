@@ -416,10 +416,17 @@ impl PartitionState {
 
     fn join_chunks(&mut self) {
         let bytes_max = CHUNK_BYTES.max(self.bytes() / CHUNK_SHARE);
+        // The times of the chunks around the first record that is not compacted decide when that is due. So they must not change.
+        let below = self.compaction.decision.below;
+        let dirty = if below == 0 { u64::MAX } else { below.max(self.log_start) };
         let mut chunks: VecDeque<Chunk> = VecDeque::new();
         for chunk in std::mem::take(&mut self.chunks) {
             match chunks.back_mut() {
-                Some(last) if last.joins(&chunk) && last.bytes + chunk.bytes <= bytes_max => {
+                Some(last)
+                    if last.joins(&chunk)
+                        && last.bytes + chunk.bytes <= bytes_max
+                        && !(last.first..chunk.end).contains(&dirty) =>
+                {
                     *last = last.followed_by(chunk);
                 }
                 _ => chunks.push_back(chunk),

@@ -76,10 +76,15 @@ impl PartitionState {
         }
         self.push(batch, timestamp_ms, index);
         let end = self.next_offset();
+        let clear_below = self.compaction().decision.clear_below;
         let Some(transactions) = self.transactions_mut() else { return };
         transactions.add(batch, end);
         if let Some(TransactionMark::End { id, commits }) = mark {
+            let aborts = transactions.aborted.all().len();
             transactions.end(id, *commits);
+            if transactions.aborted.all().len() > aborts {
+                transactions.aborted.extend_if_passed(clear_below, end);
+            }
         }
     }
 

@@ -70,6 +70,8 @@ impl<D: Disk> Log<D> {
             files: Arc::new(RwLock::new(BTreeMap::new())),
             sizes: BTreeMap::new(),
             recycled: Vec::new(),
+            reused_below: 0,
+            renewal: None,
             reserve: None,
             head: start,
             chain: 0,
@@ -198,6 +200,7 @@ impl<D: Disk> Log<D> {
     /// Marks everything as durable, and preallocates a segment if there is space.
     fn finish_open(&mut self) -> io::Result<()> {
         self.durable = self.head;
+        self.reused_below = self.newest() + 1;
         self.open_reserve()?;
         self.preallocate_segment()?;
         Ok(())

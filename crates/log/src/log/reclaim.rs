@@ -47,7 +47,7 @@ impl<D: Disk> Log<D> {
         self.sizes.range(..end).take_while(pays_off).map(|(number, _)| *number).collect()
     }
 
-    /// Number of sealed segments above the limit.
+    /// Number of sealed segments above the limit, or of those that a renewal deletes.
     ///
     /// The limit is the configured number, or 0 on a full disk, plus space for twice the latest states of all shards.
     /// That makes copying a state the exception.
@@ -55,7 +55,8 @@ impl<D: Disk> Log<D> {
         let states: u64 = self.intact_shards().map(|(_, shard)| u64::from(shard.base.length)).sum();
         let for_states = usize::try_from(2 * states / self.config.segment_bytes).unwrap_or(usize::MAX);
         let limit = for_states + if self.full { 0 } else { self.config.sealed_segments_target };
-        self.sizes.range(..self.head.segment).count().saturating_sub(limit)
+        let renewed = self.sizes.range(..self.head.segment.min(self.renewed_below())).count();
+        self.sizes.range(..self.head.segment).count().saturating_sub(limit).max(renewed)
     }
 
     /// Total size of the latest shard states in a segment, in bytes.

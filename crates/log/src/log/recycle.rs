@@ -57,6 +57,7 @@ impl<D: Disk> Log<D> {
         // A second hard link means that a sorted file pins the segment.
         let is_unpinned = || self.file(number).links().is_ok_and(|links| links == 1);
         self.recycled.len() < RECYCLED_MAX
+            && number >= self.renewed_below()
             && self.segment_size(number) == bytes
             && is_unpinned()
             && has_room()
@@ -78,6 +79,7 @@ impl<D: Disk> Log<D> {
             Arc::strong_count(&recycled.file) == 1 && recycled.file.links().is_ok_and(|links| links == 1)
         };
         let at = self.recycled.iter().position(is_free)?;
+        self.reused_below = self.newest() + 2;
         Some(self.recycled.swap_remove(at))
     }
 

@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::{Log, Preallocation, RecycledFile};
-use crate::disk::{Disk, File, remove_if_exists};
+use crate::disk::{Disk, File, remove_if_exists, zero};
 use crate::segment;
 
 /// Name of the file in the directory of the log.
@@ -80,6 +80,24 @@ impl<D: Disk> Log<D> {
         let file = reserve.into_segment(&self.disk, number, self.salt, self.config.segment_bytes)?;
         segment::publish(&self.disk, &path(), number)?;
         Ok(Some(file))
+    }
+
+    /// Zeroes the old entries in a reserve that was recycled.
+    pub(super) fn erase_reserve(&self) -> io::Result<()> {
+        let Some(file) = &self.reserve else { return Ok(()) };
+        let mut first_frames = [0; 1024];
+        let start = u64::from(segment::HEADER_BYTES);
+        file.read_exact_at(&mut first_frames, start)?;
+        if first_frames.iter().all(|byte| *byte == 0) {
+            return Ok(());
+        }
+        // The first frames go last, so that they show after a crash that the rest may be left.
+        let rest = start + first_frames.len() as u64;
+        for (from, end) in [(rest, self.config.segment_bytes), (start, rest)] {
+            zero(&**file, from, end)?;
+            file.sync_data()?;
+        }
+        Ok(())
     }
 
     /// Deletes the reserve to free its space. Returns false if there is none.

@@ -43,8 +43,13 @@ impl SortedFileId {
 
     /// Parses the name of a hard link that pins a log segment.
     pub(super) fn from_pin_name(name: &str) -> Option<Self> {
-        let (id, _) = name.strip_suffix(".pinned")?.rsplit_once('-')?;
-        Self::parse(id)
+        Self::with_pinned_segment(name).map(|(id, _)| id)
+    }
+
+    /// The same, with the number of the segment.
+    pub(super) fn with_pinned_segment(name: &str) -> Option<(Self, u64)> {
+        let (id, segment) = name.strip_suffix(".pinned")?.rsplit_once('-')?;
+        Self::parse(id).zip(segment.parse().ok())
     }
 
     /// The inverse of `Display`.

@@ -12,6 +12,7 @@ use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
 use hcube_core::rng::Rng;
 
 use super::publisher::encode;
+use crate::invariants::erased::VALUE_START;
 use crate::invariants::tables::{self, IN_TIME_US, ReaderTable, TOMBSTONE_MS, TableHistory};
 use crate::invariants::violated;
 use crate::streams::once_in;
@@ -120,7 +121,8 @@ impl KeyWriter {
     fn record(&self, context: &mut KeyedContext<'_>, sequence: u64) -> Record {
         let key = Some((context.history.end() / 8 + context.rng.below(KEYS)).to_string().into());
         let padding = usize::try_from(context.rng.below(200)).expect("small");
-        let value = (!once_in(context.rng, 3)).then(|| format!("{} {sequence:padding$}", self.number).into());
+        let name = format!("{VALUE_START}{} {} {sequence}.", context.partition, self.number);
+        let value = (!once_in(context.rng, 3)).then(|| format!("{name:padding$}").into());
         ExactRecord { timestamp_ms: 0, key, value, headers: Vec::new() }.to_record()
     }
 }

@@ -110,6 +110,16 @@ impl TableHistory {
         self.log.iter().filter(stays).map(|(offset, record)| (*offset, record.clone())).collect()
     }
 
+    /// The other records.
+    pub fn removed(&self) -> impl Iterator<Item = &Record> {
+        let successors = self.successors();
+        let removed = self
+            .log
+            .iter()
+            .filter(move |(offset, _)| self.may_be_removed(**offset, &successors, self.decision));
+        removed.map(|(_, record)| record)
+    }
+
     /// For each record that is replaced, the offset of the next one with its key.
     fn successors(&self) -> BTreeMap<u64, u64> {
         let mut last = BTreeMap::new();

@@ -17,13 +17,14 @@ use crate::clients::keyed::{HoleConsumer, KeyReader, KeyWriter, KeyedClient, Key
 use crate::clients::{pull, send_until_ok};
 use crate::convergence::differences;
 use crate::invariants::tables::{self, Records, TOMBSTONE_MS, TableHistory};
-use crate::invariants::{check, violated};
+use crate::invariants::{check, erased, violated};
 use crate::report::CompactionReport;
 use crate::simulation::Simulation;
 use crate::streams::pick;
 
 const PARTITIONS: u16 = 3;
 const TIMEOUT_MS: u32 = 700;
+const ERASURE_INTERVAL_MS: u64 = 6_000;
 
 /// Runs a scenario with a compacted topic.
 ///
@@ -49,7 +50,10 @@ struct CompactedRun {
 
 impl CompactedRun {
     fn new(scenario: &Scenario) -> Self {
-        let mut sim = cluster(scenario, |config| config.retention_ticks = 3);
+        let mut sim = cluster(scenario, |config| {
+            config.retention_ticks = 3;
+            config.erasure_interval_ms = ERASURE_INTERVAL_MS;
+        });
         let lag_ms = pick(&mut sim.streams.shape, &["100", "1000", "4000"]).unwrap_or_default();
         let tombstone_ms = TOMBSTONE_MS.to_string();
         let annotations = [
@@ -225,7 +229,27 @@ impl CompactedRun {
             report.removed += history.end() - survivors.len() as u64;
             report.tables += history.tables() as u64;
         }
+        self.check_erased();
         CompactionReport { trace: self.sim.trace(), events: self.sim.counters, ..report }
+    }
+
+    /// Waits until no member has a removed value in any file.
+    fn check_erased(&mut self) {
+        let removed = self.histories.iter().flat_map(TableHistory::removed);
+        let removed = removed.flat_map(|record| erased::names(&record.value)).collect();
+        let end = self.sim.time_us + 3_000 * ERASURE_INTERVAL_MS;
+        loop {
+            let mut members = self.sim.running_members().into_iter();
+            let found =
+                members.find_map(|at| Some((at, erased::find(&self.sim.machines[at].disk, &removed)?)));
+            let Some((at, (path, name))) = found else { return };
+            check!(
+                "removed values leave all files",
+                self.sim.time_us < end,
+                "machine {at} has {name} in {path}"
+            );
+            self.run_for(2_000_000);
+        }
     }
 
     /// Waits until each replica has exactly the records that the decision leaves, and counts them right. Returns those.

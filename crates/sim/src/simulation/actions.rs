@@ -63,6 +63,11 @@ impl Simulation {
                 // After a failure, the files are orphans and are deleted at the next start.
                 let _left_for_later = process.storage.remove(&files);
             }
+            Action::RenewLog => {
+                if let Some(process) = self.machines[at].process_mut() {
+                    process.log.renew();
+                }
+            }
             Action::Read { token, plan } => self.schedule_job(at, Job::Read(token, plan)),
             Action::Fetch(fetch) => self.schedule_job(at, Job::Fetch(fetch)),
             Action::Flush(flush) => self.schedule_job(at, Job::Flush(flush)),

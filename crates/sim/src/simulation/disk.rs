@@ -124,8 +124,10 @@ impl Simulation {
         let mut reclaimed = 0;
         let result = process.maintain_log(&mut reclaimed);
         self.counters.reclaimed += reclaimed;
-        if let Err(error) = result {
-            return self.disk_failed(at, &error);
+        match result.and_then(|()| if process.stuck { Ok(None) } else { process.log.advance_renewal() }) {
+            Ok(Some(pinning)) => self.handle_event(at, Event::LogRenewed(pinning)),
+            Ok(None) | Err(WriteError::Full) => {}
+            Err(error) => return self.disk_failed(at, &error),
         }
         let Some(process) = self.machines[at].process_mut() else { return };
         let full = process.log.is_full() || process.stuck;
