@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use hcube_cli_common::connection::{Connection, RETRY_TIMEOUT};
 use hcube_cli_common::output::{Output, print_info};
 use hcube_client::{Client, Name};
-use hcube_input::Input;
+use hcube_input::{Input, TopicRules};
 use tokio::time::{Instant, sleep};
 
 use crate::args::PublishArgs;
@@ -27,8 +28,8 @@ pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) ->
         builder = builder.name(name);
     }
     report_input(&args, &input, output);
-    let producer = builder.build().await?;
-    input.set_bytes_max(producer.message_bytes_max())?;
+    let (producer, details) = tokio::try_join!(builder.build(), client.topic_details(&args.topic))?;
+    input.set_topic_rules(TopicRules::from(&details)).context("nothing was published")?;
     let waiting_since = Cell::new(None);
     tokio::select! {
         published = hcube_input::publish(input, &producer, &waiting_since, output) => published,

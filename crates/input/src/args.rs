@@ -38,6 +38,9 @@ pub struct PublishArgs {
     /// Names of the columns, for CSV whose first row has none; implies --format csv
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with_all = ["values", "whole", "key_delimiter"])]
     pub columns: Vec<String>,
+    /// Quotes are ordinary text, as in many files with tabs; implies --format csv
+    #[arg(long, conflicts_with_all = ["values", "whole", "key_delimiter", "array"])]
+    pub no_quotes: bool,
     /// Convert the text from this encoding, such as windows-1252 [default: UTF-8 or UTF-16; other bytes are kept]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub encoding: Option<&'static Encoding>,
@@ -92,6 +95,7 @@ impl PublishArgs {
         let (implied, option, name) = match self {
             Self { key_delimiter: Some(_), .. } => (InputFormat::Lines, "--key-delimiter", "lines"),
             Self { array: true, .. } => (InputFormat::Json, "--array", "json"),
+            Self { no_quotes: true, .. } => (InputFormat::Csv, "--no-quotes", "csv"),
             _ if self.csv || !self.columns.is_empty() => (InputFormat::Csv, "--columns", "csv"),
             _ => return Ok(self.format),
         };

@@ -49,7 +49,7 @@ impl From<&Guess> for Layout {
     fn from(guess: &Guess) -> Self {
         match guess {
             Guess::Lines(_) => Self::Lines,
-            Guess::JsonLines(_) => Self::JsonLines,
+            Guess::JsonLines(_) => Self::FilledLines,
             Guess::Messages => Self::Messages,
             Guess::Documents => Self::Documents,
             Guess::Whole => Self::Whole,
@@ -100,7 +100,7 @@ pub fn with_fields(source: &mut Peek, kind: FileKind, is_file: bool) -> anyhow::
         (Guess::Messages, ..) => Layout::Messages,
         (.., FileKind::Table) => Layout::Table,
         (Guess::Documents, ..) | (_, Some(b'['), _) => Layout::Elements,
-        (_, Some(b'{'), _) | (.., FileKind::Ndjson) => Layout::JsonLines,
+        (_, Some(b'{'), _) | (.., FileKind::Ndjson) => Layout::FilledLines,
         (.., FileKind::Json) => Layout::Elements,
         _ => Layout::Table,
     })

@@ -10,16 +10,19 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 use hcube_api::messages::ParsedMessage;
 use hcube_api::syntax::compression;
-use hcube_core::limits;
+use hcube_cli_common::exit::ExitError;
 use hcube_core::topic::Name;
 
 use crate::args::PublishArgs;
+use crate::dropped::DroppedFields;
 use crate::encoding::decoded;
 use crate::guess::{FileKind, Guess, guess, with_fields};
 use crate::keys::KeyFinder;
 use crate::layout::Layout;
 use crate::peek::{Peek, Source};
-use crate::reader::{MessageReader, plain, read_whole, too_large};
+use crate::reader::{MessageReader, plain, read_whole};
+use crate::table::TableOptions;
+use crate::topic_rules::{Extremes, TopicRules};
 
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -40,10 +43,9 @@ pub struct Input {
     keys: KeyFinder,
     /// Receives what users should know about the format.
     notify: Notify,
-    /// Size limit of a message. The highest one, until that of the topic is known.
-    bytes_max: usize,
-    /// The largest message of a file.
-    largest: Option<ParsedMessage>,
+    topic_rules: TopicRules,
+    /// Those of a file or of the arguments, until the rules of the topic are known.
+    extremes: Extremes,
     /// Number of the last value or file.
     line: u64,
     /// Number of messages, if known in advance.
@@ -74,8 +76,9 @@ struct Rules {
     keeps_bytes: bool,
     /// Whether the values must be objects, because their keys are in a field.
     needs_fields: bool,
-    /// The names of a table that has none.
-    columns: Vec<String>,
+    table: TableOptions,
+    /// The topic of all messages. `None` if each may name its own.
+    topic: Option<Name>,
 }
 
 impl Input {
@@ -93,8 +96,8 @@ impl Input {
             defaults,
             keys: KeyFinder::new(args),
             notify,
-            bytes_max: limits::MESSAGE_BYTES_MAX,
-            largest: None,
+            topic_rules: TopicRules::default(),
+            extremes: Extremes::default(),
             line: 0,
             count: None,
             is_terminal: false,
@@ -108,6 +111,10 @@ impl Input {
             input.origin = if args.whole {
                 Origin::Files(values.map(PathBuf::from).collect::<Vec<_>>().into_iter(), args.encoding)
             } else {
+                for (line, value) in (1..).zip(values.clone()) {
+                    let message = input.complete(plain(line, value.into())).context("arguments")?;
+                    input.extremes.add(message);
+                }
                 Origin::Values(values)
             };
             return Ok(input);
@@ -132,11 +139,11 @@ impl Input {
         Ok(input)
     }
 
-    /// Sets the size limit of the topic. Fails if a message of the file exceeds it.
-    pub fn set_bytes_max(&mut self, bytes: usize) -> anyhow::Result<()> {
-        self.bytes_max = bytes;
-        let checked = self.largest.take().map(|message| self.check_size(&message)).transpose();
-        checked.map(drop).map_err(|error| anyhow!("{}: {error:#}", self.name))
+    /// Sets the rules of the topic. Fails if a message of the file or of the arguments breaks one.
+    pub fn set_topic_rules(&mut self, rules: TopicRules) -> anyhow::Result<()> {
+        self.topic_rules = rules;
+        let checked = std::mem::take(&mut self.extremes).check(&rules);
+        checked.map_err(|error| self.named(&error))
     }
 
     /// Checks all messages of a file, and then begins again.
@@ -169,10 +176,7 @@ impl Input {
         let mut count = 0;
         while let Some(message) = reader.next()? {
             let message = self.complete(message)?;
-            let bytes = |message: &ParsedMessage| message.record.payload_bytes();
-            if self.largest.as_ref().is_none_or(|largest| bytes(largest) < bytes(&message)) {
-                self.largest = Some(message);
-            }
+            self.extremes.add(message);
             count += 1;
         }
         Ok(count)
@@ -185,7 +189,13 @@ impl Input {
     /// Returns the next message, or `None` at the end.
     pub fn next_message(&mut self) -> anyhow::Result<Option<ParsedMessage>> {
         let next = self.read().and_then(|message| message.map(|message| self.complete(message)).transpose());
-        next.map_err(|error| anyhow!("{}: {error:#}", self.name))
+        next.map_err(|error| self.named(&error))
+    }
+
+    /// Adds the name of the input. A message that a peer would refuse keeps the exit code of that.
+    fn named(&self, error: &anyhow::Error) -> anyhow::Error {
+        let text = format!("{}: {error:#}", self.name);
+        if error.is::<ExitError>() { ExitError::unacknowledged(text).into() } else { anyhow!(text) }
     }
 
     /// The topic that the last message names. `line` is that of the message.
@@ -226,23 +236,14 @@ impl Input {
         }
     }
 
-    /// Adds key and defaults, and checks the size.
+    /// Adds key and defaults, and checks the rules of the topic.
     fn complete(&mut self, mut message: ParsedMessage) -> anyhow::Result<ParsedMessage> {
         let mut notices = Vec::from_iter(self.keys.apply(&mut message)?);
         self.report(&mut notices);
         message.partition = self.defaults.partition.or(message.partition);
         message.record.headers.extend(self.defaults.headers.iter().cloned());
-        self.check_size(&message)?;
+        self.topic_rules.check(&message)?;
         Ok(message)
-    }
-
-    fn check_size(&self, message: &ParsedMessage) -> anyhow::Result<()> {
-        let bytes = message.record.payload_bytes();
-        if bytes > self.bytes_max {
-            let error = too_large(&message.record.value, Some(bytes as u64), self.bytes_max);
-            return Err(error.context(format!("line {}", message.line)));
-        }
-        Ok(())
     }
 }
 
@@ -250,11 +251,19 @@ impl Rules {
     fn new(args: &PublishArgs, kind: FileKind) -> anyhow::Result<Self> {
         Ok(Self {
             kind,
-            layout: if args.whole { Some(Layout::Whole) } else { args.input_format()?.map(Layout::from) },
+            layout: match args.input_format()? {
+                _ if args.whole => Some(Layout::Whole),
+                _ if args.key_delimiter.is_some() => Some(Layout::FilledLines),
+                format => format.map(Layout::from),
+            },
             encoding: args.encoding,
             keeps_bytes: args.whole,
             needs_fields: args.key_field.is_some(),
-            columns: args.columns.iter().map(|name| name.trim().to_owned()).collect(),
+            table: TableOptions {
+                columns: args.columns.iter().map(|name| name.trim().to_owned()).collect(),
+                quotes_are_text: args.no_quotes,
+            },
+            topic: (!args.atomic).then(|| args.topic.clone()),
         })
     }
 
@@ -282,7 +291,8 @@ impl Rules {
                 (Layout::from(&guess), notice(&guess))
             }
         };
-        let mut reader = MessageReader::new(source, layout, file_bytes, &self.columns)?;
+        let mut reader = MessageReader::new(source, layout, file_bytes, &self.table)?;
+        reader.dropped = DroppedFields::new(self.topic.clone(), self.layout.is_none());
         reader.expects_json = self.layout.is_none() && matches!(self.kind, FileKind::Json | FileKind::Ndjson);
         reader.notices.extend(notice);
         Ok(reader)

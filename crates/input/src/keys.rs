@@ -48,14 +48,15 @@ impl KeyFinder {
             Some(KeySource::Delimiter(delimiter)) => {
                 match record.value.windows(delimiter.len()).position(|window| window == &delimiter[..]) {
                     Some(at) => {
-                        record.key = Some(record.value.slice(..at));
+                        record.key = (at > 0).then(|| record.value.slice(..at));
                         record.value = record.value.slice(at + delimiter.len()..);
-                        None
+                        (at == 0).then(|| "has nothing before the delimiter".to_owned())
                     }
                     None => Some(format!("has no {:?}", String::from_utf8_lossy(delimiter))),
                 }
             }
             Some(KeySource::Field(name)) => match field(&record.value, name, has_default) {
+                Ok(Some(key)) if key.is_empty() => Some(format!("has nothing in {name:?}")),
                 Ok(Some(key)) => {
                     record.key = Some(key);
                     None

@@ -8,7 +8,7 @@ pub enum Layout {
     /// A value a line.
     Lines,
     /// A value a line, without empty lines.
-    JsonLines,
+    FilledLines,
     /// A JSON object with key, headers and value a line.
     Messages,
     /// A JSON document after the other.

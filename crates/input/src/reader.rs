@@ -13,11 +13,12 @@ use hcube_core::topic::Name;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use crate::dropped::DroppedFields;
 use crate::guess::is_pulled_message;
 use crate::json::{JsonReader, JsonText};
 use crate::layout::Layout;
 use crate::peek::{LINE_BYTES_MAX, Peek};
-use crate::table::TableReader;
+use crate::table::{TableOptions, TableReader};
 
 /// Reads one message after the other.
 pub struct MessageReader {
@@ -31,6 +32,7 @@ pub struct MessageReader {
     is_utf8: bool,
     /// Whether the name of the file promises JSON, and all lines so far were JSON.
     pub expects_json: bool,
+    pub dropped: DroppedFields,
     /// The last message, if it was JSON with key, headers and value.
     message_json: Option<Vec<u8>>,
 }
@@ -51,12 +53,12 @@ enum Records {
 }
 
 impl MessageReader {
-    /// `file_bytes` is the size of a file, which may be read ahead. `columns` names those of a table without names.
+    /// `file_bytes` is the size of a file, which may be read ahead.
     pub fn new(
         source: Peek,
         layout: Layout,
         file_bytes: Option<u64>,
-        columns: &[String],
+        table: &TableOptions,
     ) -> anyhow::Result<Self> {
         let json = |source, splits_arrays| Records::Json {
             reader: JsonReader::new(source, splits_arrays, LINE_BYTES_MAX),
@@ -64,22 +66,35 @@ impl MessageReader {
             are_messages: None,
         };
         let records = match layout {
-            Layout::Lines | Layout::JsonLines | Layout::Messages => Records::Lines(source),
+            Layout::Lines | Layout::FilledLines | Layout::Messages => Records::Lines(source),
             Layout::Documents => json(source, false),
             Layout::Elements => json(source, true),
-            Layout::Table => Records::Table(TableReader::new(source, file_bytes.is_some(), columns)?),
+            Layout::Table => Records::Table(TableReader::new(source, file_bytes.is_some(), table)?),
             Layout::Whole => Records::Whole { source: Some(source), bytes: file_bytes },
         };
         let notices =
             if let Records::Table(table) = &records { Vec::from_iter(table.notice()) } else { Vec::new() };
-        Ok(Self { layout, records, line: 0, notices, is_utf8: true, expects_json: false, message_json: None })
+        Ok(Self {
+            layout,
+            records,
+            line: 0,
+            notices,
+            is_utf8: true,
+            expects_json: false,
+            dropped: DroppedFields::new(None, false),
+            message_json: None,
+        })
     }
 
     /// Returns the next message, or `None` at the end. Errors begin with the line.
     pub fn next(&mut self) -> anyhow::Result<Option<ParsedMessage>> {
         match &mut self.records {
             Records::Lines(_) => self.next_line(),
-            Records::Table(table) => Ok(table.next()?.map(|row| plain(row.line, row.json))),
+            Records::Table(table) => {
+                let Some(row) = table.next()? else { return Ok(None) };
+                self.notices.extend(table.joined_rows_notice(row.line));
+                Ok(Some(plain(row.line, row.json)))
+            }
             Records::Whole { source, bytes } => {
                 source.take().map(|source| Ok(plain(1, read_whole(source, *bytes)?))).transpose()
             }
@@ -135,7 +150,11 @@ impl MessageReader {
                     Err(_) if std::str::from_utf8(bytes).is_err() => {
                         bail!("line {line} is not UTF-8; use --encoding, such as --encoding windows-1252")
                     }
-                    parsed => parsed.map(Some),
+                    Err(error) => Err(error),
+                    Ok(message) => {
+                        self.notices.extend(self.dropped.check(line, bytes)?);
+                        Ok(Some(message))
+                    }
                 };
             }
             if self.is_utf8 && std::str::from_utf8(&bytes).is_err() {

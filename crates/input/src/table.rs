@@ -9,12 +9,22 @@ use serde::{Serialize, Serializer};
 
 use crate::keys::names;
 use crate::peek::{LINE_BYTES_MAX, Peek};
+use crate::quotes::QuoteTracker;
 
 /// Separators of fields, the most common one first.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// Rows that decide about the separator.
 const SAMPLE_BYTES: usize = 64 << 10;
 const NO_NAMES: &str = "if that line is data, name the columns with --columns NAME,NAME";
+const NO_QUOTES: &str = "if quotes are ordinary text in this file, use --no-quotes";
+
+/// What the user says about a table.
+#[derive(Debug, Clone, Default)]
+pub struct TableOptions {
+    /// The names of a table that has none.
+    pub columns: Vec<String>,
+    pub quotes_are_text: bool,
+}
 
 /// A row with its first line.
 pub struct TableRow {
@@ -33,16 +43,23 @@ pub struct TableReader {
     /// Lines before those that `reader` counts.
     skipped: u64,
     record: ByteRecord,
+    /// Whether [`Self::joined_rows_notice`] is still to come.
+    may_join_rows: bool,
 }
 
 impl TableReader {
-    /// Reads the names of the columns, unless `columns` has them.
-    pub fn new(mut source: Peek, is_file: bool, columns: &[String]) -> anyhow::Result<Self> {
+    /// Reads the names of the columns, unless the options have them.
+    pub fn new(mut source: Peek, is_file: bool, options: &TableOptions) -> anyhow::Result<Self> {
+        let columns = &options.columns;
+        let has_quotes = !options.quotes_are_text;
         if is_file {
             source.read_ahead(SAMPLE_BYTES)?;
         }
         let mut has_more = true;
-        while has_more && !source.is_complete() && rows(complete_rows(source.beginning()), b',').len() < 2 {
+        while has_more
+            && !source.is_complete()
+            && rows(complete_rows(source.beginning(), has_quotes), b',', has_quotes).len() < 2
+        {
             has_more = source.read_line_ahead(LINE_BYTES_MAX)?;
         }
         if source.beginning().starts_with(b"```") {
@@ -53,17 +70,26 @@ impl TableReader {
                 source.consume(bytes);
                 (separator, 1)
             }
-            None if has_more && !source.is_complete() => (separator(complete_rows(source.beginning()))?, 0),
-            None => (separator(source.beginning())?, 0),
+            None if has_more && !source.is_complete() => {
+                (separator(complete_rows(source.beginning(), has_quotes), has_quotes)?, 0)
+            }
+            None => (separator(source.beginning(), has_quotes)?, 0),
         };
-        let padding = Padding::of_first_row(source.beginning(), separator);
-        let spaces = padding.before.then_some(LeadingSpaces { separator, place: FieldPlace::Start });
-        let source = UniformLines { source, left: 0, quotes: 0, follows_cr: false, has_ended: false, spaces };
-        let reader =
-            ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).from_reader(source);
+        let padding = Padding::of_first_row(source.beginning(), separator, has_quotes);
+        let quotes = QuoteTracker::new(separator, has_quotes, padding.before, skipped + 1);
+        let source = UniformLines { source, left: 0, quotes, follows_cr: false, has_ended: false };
+        let reader = parser(separator, has_quotes).from_reader(source);
         let record = ByteRecord::new();
-        let mut table =
-            Self { reader, separator, header: None, padding, names: columns.to_vec(), skipped, record };
+        let mut table = Self {
+            reader,
+            separator,
+            header: None,
+            padding,
+            names: columns.clone(),
+            skipped,
+            record,
+            may_join_rows: separator == b'\t',
+        };
         if columns.is_empty()
             && let Some(line) = table.read()?
         {
@@ -85,6 +111,15 @@ impl TableReader {
             if self.padding == Padding::default() { "" } else { "; spaces around fields are removed" };
         let line = self.header?;
         Some(format!("line {line} names the columns {}{spaces}; {NO_NAMES}", names(self.names.iter())))
+    }
+
+    /// Many programs write no quotes between tabs. Two quotes in their text can look like one field that contains rows.
+    pub fn joined_rows_notice(&mut self, line: u64) -> Option<String> {
+        let has_rows = |field: &[u8]| field.contains(&b'\n') && field.contains(&b'\t');
+        (self.may_join_rows && self.record.iter().any(has_rows)).then(|| {
+            self.may_join_rows = false;
+            format!("line {line}: quotes make one field of several lines with tabs; {NO_QUOTES}")
+        })
     }
 
     /// Where the names come from.
@@ -136,8 +171,13 @@ impl TableReader {
             let inner: u64 = self.record.iter().map(line_ends).sum();
             let end = self.skipped + self.reader.position().line() - u64::from(!source.has_ended);
             let line = end.saturating_sub(inner);
-            if source.has_ended && source.quotes % 2 == 1 && inner > 0 {
-                bail!("line {line}: a quote has no end");
+            if source.quotes.stray_text.is_some_and(|stray| stray <= end) {
+                bail!(
+                    "line {line}: text follows the closing quote of a field; write a quote within quotes as \"\", or {NO_QUOTES}"
+                );
+            }
+            if source.has_ended && source.quotes.is_open() {
+                bail!("line {line}: a quote has no end; {NO_QUOTES}");
             }
             if self.record.iter().any(|field| !field.trim_ascii().is_empty()) {
                 return Ok(Some(line));
@@ -179,8 +219,8 @@ fn declared_separator(text: &[u8]) -> Option<(u8, usize)> {
 }
 
 /// Selects the separator that gives most rows as many fields as the first one has.
-fn separator(sample: &[u8]) -> anyhow::Result<u8> {
-    let parsed = SEPARATORS.map(|separator| (separator, rows(sample, separator)));
+fn separator(sample: &[u8], has_quotes: bool) -> anyhow::Result<u8> {
+    let parsed = SEPARATORS.map(|separator| (separator, rows(sample, separator, has_quotes)));
     let first = |rows: &[usize]| rows.first().copied().unwrap_or(0);
     let like_first = |rows: &[usize]| rows.iter().filter(|fields| **fields == first(rows)).count();
     let several = parsed.iter().filter(|(_, rows)| first(rows) > 1);
@@ -205,21 +245,26 @@ fn separator(sample: &[u8]) -> anyhow::Result<u8> {
     }
 }
 
+fn parser(separator: u8, has_quotes: bool) -> ReaderBuilder {
+    let mut builder = ReaderBuilder::new();
+    builder.delimiter(separator).quoting(has_quotes).has_headers(false).flexible(true);
+    builder
+}
+
 /// Counts the fields of each row.
-fn rows(sample: &[u8], separator: u8) -> Vec<usize> {
-    let reader =
-        ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).from_reader(sample);
+fn rows(sample: &[u8], separator: u8, has_quotes: bool) -> Vec<usize> {
+    let reader = parser(separator, has_quotes).from_reader(sample);
     let records = reader.into_byte_records().map_while(Result::ok);
     let rows = records.filter(|record| record.iter().any(|field| !field.is_empty()));
     rows.map(|record| record.len()).collect()
 }
 
 /// Returns the rows whose end has been read. Quoted fields may contain line ends.
-fn complete_rows(text: &[u8]) -> &[u8] {
+fn complete_rows(text: &[u8], has_quotes: bool) -> &[u8] {
     let (mut is_quoted, mut end) = (false, 0);
     for (at, byte) in text.iter().enumerate() {
         match byte {
-            b'"' => is_quoted = !is_quoted,
+            b'"' if has_quotes => is_quoted = !is_quoted,
             b'\n' if !is_quoted => end = at + 1,
             _ => {}
         }
@@ -235,10 +280,10 @@ struct Padding {
 }
 
 impl Padding {
-    fn of_first_row(text: &[u8], separator: u8) -> Self {
+    fn of_first_row(text: &[u8], separator: u8, has_quotes: bool) -> Self {
         let (mut padding, mut is_quoted) = (Self::default(), false);
         for pair in text.trim_ascii_start().windows(2) {
-            is_quoted ^= pair[0] == b'"';
+            is_quoted ^= has_quotes && pair[0] == b'"';
             if !is_quoted {
                 if b"\r\n".contains(&pair[0]) {
                     break;
@@ -251,45 +296,14 @@ impl Padding {
     }
 }
 
-/// Finds spaces at the beginning of fields. They are removed before the parser, which would not see a quote after them.
-struct LeadingSpaces {
-    separator: u8,
-    place: FieldPlace,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FieldPlace {
-    Start,
-    Plain,
-    Quoted,
-    /// After a quote that ends the quoted text, unless another one follows.
-    Closed,
-}
-
-impl LeadingSpaces {
-    /// Whether the next byte is such a space.
-    fn skips(&mut self, byte: u8) -> bool {
-        self.place = match (self.place, byte) {
-            (FieldPlace::Start, b' ') => return true,
-            (FieldPlace::Quoted, b'"') => FieldPlace::Closed,
-            (FieldPlace::Quoted, _) | (FieldPlace::Start | FieldPlace::Closed, b'"') => FieldPlace::Quoted,
-            _ if [self.separator, b'\r', b'\n'].contains(&byte) => FieldPlace::Start,
-            _ => FieldPlace::Plain,
-        };
-        false
-    }
-}
-
 /// Converts all line ends to `\n`, and limits the length of a row, because a missing quote would make it endless.
 struct UniformLines {
     source: Peek,
     /// Maximum number of bytes before the end of the row.
     left: usize,
-    /// Number of quotes that were read.
-    quotes: usize,
+    quotes: QuoteTracker,
     follows_cr: bool,
     has_ended: bool,
-    spaces: Option<LeadingSpaces>,
 }
 
 impl Read for UniformLines {
@@ -306,10 +320,9 @@ impl Read for UniformLines {
             let mut kept = 0;
             for at in 0..read {
                 let byte = buffer[at];
-                self.quotes += usize::from(byte == b'"');
-                let is_padding = self.spaces.as_mut().is_some_and(|spaces| spaces.skips(byte));
-                if !is_padding && (byte != b'\n' || !self.follows_cr) {
-                    buffer[kept] = if byte == b'\r' { b'\n' } else { byte };
+                let uniform = if byte == b'\r' { b'\n' } else { byte };
+                if (byte != b'\n' || !self.follows_cr) && self.quotes.keeps(uniform) {
+                    buffer[kept] = uniform;
                     kept += 1;
                 }
                 self.follows_cr = byte == b'\r';
@@ -329,7 +342,11 @@ mod tests {
 
     fn read(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
         let read = |is_slow: bool| {
-            let mut table = TableReader::new(Peek::new(source(text.as_bytes(), is_slow)), !is_slow, &[])?;
+            let mut table = TableReader::new(
+                Peek::new(source(text.as_bytes(), is_slow)),
+                !is_slow,
+                &TableOptions::default(),
+            )?;
             let mut rows = Vec::new();
             while let Some(row) = table.next()? {
                 rows.push((row.line, String::from_utf8(row.json)?));
@@ -388,6 +405,10 @@ mod tests {
             ("a,b,a\n1,2,3\n", "line 1 "),
             ("a,,b\n1,2,3\n", "line 2: "),
             ("a,b\n1,2\n3,\"4\n5,6\n", "line 3: "),
+            ("a,b\n1,2\n3,\"4", "line 3: "),
+            ("a,b\n1,2\"\n3,\"4\n5,6\n", "line 3: "),
+            ("sep=,\r\na,b\r\n1,2\r\n3,\"4\" x\r\n", "line 4: "),
+            ("a,b\n1,\"x \\\"y\\\"\"\n", "line 2: "),
             ("Sales 2026\n\na;b\n1;2\n", "sep="),
             ("Sales, 2026\n\na;b\n1;2\n", "line 3 "),
             ("a,b;c\n1,2;3\n", "sep="),
@@ -395,8 +416,12 @@ mod tests {
             let error = read(text).unwrap_err().to_string();
             assert!(error.contains(cause), "{text:?}: {error}");
         }
-        let mut table =
-            TableReader::new(Peek::new(source(b"a,b\n1,2\ngr\xfcn,3\n", false)), true, &[]).unwrap();
+        let mut table = TableReader::new(
+            Peek::new(source(b"a,b\n1,2\ngr\xfcn,3\n", false)),
+            true,
+            &TableOptions::default(),
+        )
+        .unwrap();
         assert!(table.next().is_ok());
         assert!(table.next().err().unwrap().to_string().contains("--encoding"));
     }
@@ -416,7 +441,11 @@ mod tests {
     #[test]
     fn the_names_are_reported_or_given() {
         let open = |columns: &[String]| {
-            TableReader::new(Peek::new(source(b"1,Alice\n2,Bob\n", false)), true, columns)
+            TableReader::new(
+                Peek::new(source(b"1,Alice\n2,Bob\n", false)),
+                true,
+                &TableOptions { columns: columns.to_vec(), quotes_are_text: false },
+            )
         };
         assert!(open(&[]).unwrap().notice().unwrap().contains(r#""1", "Alice""#));
         let first = open(&["id".into(), "name".into()]).unwrap().next().unwrap().unwrap();

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use clap::{Args as _, FromArgMatches as _};
+use hcube_core::limits;
 use hcube_core::record::Record;
 
 use super::*;
@@ -25,7 +26,8 @@ fn publish(line: &str, pipe: Option<Source>) -> anyhow::Result<Published> {
         Box::new(move |notice: &str| notices.lock().unwrap().push(notice.to_owned()))
     };
     let mut input = Input::open(&args(line), notify)?;
-    input.set_bytes_max(limits::MESSAGE_BYTES_DEFAULT)?;
+    input
+        .set_topic_rules(TopicRules { bytes_max: limits::MESSAGE_BYTES_DEFAULT, ..TopicRules::default() })?;
     if let Some(source) = pipe {
         let rules = Rules::new(&args(line), FileKind::Other)?;
         input.origin = Origin::Pipe(Some((source, rules)));
@@ -252,7 +254,7 @@ fn rows_and_objects_have_the_key_in_a_field() {
 #[test]
 fn lines_have_the_key_before_the_first_delimiter() {
     let (messages, notices) = keyed("a:1:2\r\n:3\nb:\nnone\n[\n", "x", "-K:");
-    assert_eq!((messages.join(" ").as_str(), notices), ("a=1:2 =3 b= -=none -=[", 1));
+    assert_eq!((messages.join(" ").as_str(), notices), ("a=1:2 -=3 b= -=none -=[", 1));
     assert_eq!(keyed("{\t{\nx\n", "x", r"-K \t --key k"), (vec!["{={".into(), "k=x".into()], 0));
     assert!(read("a:1", "x", "-K: --format csv").is_err());
 }
@@ -282,5 +284,52 @@ fn input_that_is_not_what_it_should_be_is_explained() {
     ] {
         let error = read(content, name, options).unwrap_err().to_string();
         assert!(error.contains(cause), "{content:?}: {error}");
+    }
+}
+
+#[test]
+fn empty_keys_are_missing_and_empty_lines_are_skipped() {
+    assert_eq!(keyed("a:1\n\n \r\n:2\n\n", "x", "-K: --key k").0, ["a=1", "k=2"]);
+    assert_eq!(keyed(":2", "x", "-K: --key=").0, ["=2"]);
+    assert_eq!(keyed("id,n\n,Bob\n", "x", "--key-field id --key k").0, [r#"k={"id":"","n":"Bob"}"#]);
+}
+
+#[test]
+fn quotes_between_tabs_are_never_dropped_silently() {
+    let films = "id\ttitle\n1\t\"Heat\" (1995)\n2\t\"Open\n3\tPlain\n4\t12\" vinyl\n5\tEnd\n";
+    let error = read(films, "x", "--format csv").unwrap_err().to_string();
+    assert!(error.contains("line 2") && error.contains("--no-quotes"), "{error}");
+    let rows = values(films, "x", "--no-quotes");
+    assert_eq!((rows.len(), &rows[0][..]), (5, &br#"{"id":"1","title":"\"Heat\" (1995)"}"#[..]));
+    let (_, notices) = read("id\ttitle\n1\t\"Open\n2\t12\"\n", "x", "--format csv").unwrap();
+    assert!(notices[1].contains("--no-quotes"), "{notices:?}");
+}
+
+#[test]
+fn fields_are_only_dropped_on_request() {
+    for field in [r#""topic":"kitchen""#, r#""timestamp_ms":5"#, r#""offset":3"#] {
+        let log = format!("{{\"value\":1}}\n{{{field},\"value\":21.5}}\n");
+        let error = read(&log, "x.ndjson", "").unwrap_err().to_string();
+        assert!(error.contains("line 2") && error.contains("--format lines"), "{error}");
+        assert_eq!(keyed(&log, "x", "--format ndjson"), (vec!["-=1".into(), "-=21.5".into()], 1));
+    }
+    assert_eq!(values(r#"{"topic":"t","value":1}"#, "x.ndjson", ""), ["1"]);
+    assert_eq!(values(r#"{"topic":"other","value":1}"#, "x.ndjson", "--atomic"), ["1"]);
+}
+
+#[test]
+fn the_rules_of_the_topic_are_checked_before_the_first_message() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let rules = TopicRules { partitions: Some(2), needs_keys: true, ..TopicRules::default() };
+    for (content, options) in [
+        ("a:1\nb\nc:3\n", "-K: --file"),
+        ("id,name\n,Bob\n1,Alice\n", "--key-field id --file"),
+        ("{\"value\":1,\"partition\":1}\n{\"value\":1,\"partition\":2}\n", "--key k --format ndjson --file"),
+        ("", "-K: a:1 b"),
+    ] {
+        std::fs::write(&file, content).unwrap();
+        let args = args(&format!("hcube publish t {options} {}", file.path().display()));
+        let error = Input::open(&args, Box::new(|_| ())).unwrap().set_topic_rules(rules).unwrap_err();
+        assert!(error.is::<ExitError>() && error.to_string().contains("line 2: "), "{error}");
     }
 }
