@@ -22,11 +22,13 @@ mod operations;
 mod outcome;
 mod produce;
 mod read_replica;
+mod reassignments;
 mod request;
 mod sasl;
 mod settings;
 mod topics;
 mod transactions;
+mod users;
 mod validate;
 
 pub(crate) use connection::KafkaConnection;

@@ -17,7 +17,7 @@ use kacrab_protocol::generated::{
 };
 
 use super::error::{self, KafkaError};
-use super::names::{TopicKey, uuid};
+use super::names::{TopicKey, is_reserved, uuid};
 use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
@@ -296,7 +296,10 @@ async fn try_find(
 ) -> Result<Arc<Topic>, KafkaError> {
     match key.find(&context.broker, TopicAccess::Describe).await {
         Err(KafkaError::Service(problem))
-            if problem.code == Code::UnknownTopic && may_create && key.id.is_nil() =>
+            if problem.code == Code::UnknownTopic
+                && may_create
+                && key.id.is_nil()
+                && !is_reserved(&key.text) =>
         {
             Ok(create_on_first_use(context, &key.name(&context.broker)?).await?)
         }
@@ -309,17 +312,20 @@ fn describe_topic(brokers: &Brokers<'_>, topic: &Topic) -> MetadataResponseTopic
     let partitions = (0..topic.partitions).map(|partition| {
         let shard = slot_of(&topic.name, partition, view.meta.slots).into();
         let placement = view.meta.placement_of(shard);
+        let leader = brokers.leader(shard);
         let ids = |is_wanted: fn(bool) -> bool| {
             let nodes =
                 placement.into_iter().flat_map(|placement| placement.replicas()).map(|replica| replica.node);
             let nodes = nodes.filter(|node| is_wanted(brokers.down.contains(node)));
             let mut ids: Vec<i32> = nodes.filter_map(|node| brokers.id_of(node)).collect();
             ids.dedup();
+            // Monitors take the first replica for the preferred leader.
+            ids.sort_by_key(|id| *id != leader);
             ids
         };
         MetadataResponsePartition::default()
             .with_partition_index(partition.into())
-            .with_leader_id(brokers.leader(shard))
+            .with_leader_id(leader)
             .with_leader_epoch(-1)
             .with_replica_nodes(ids(|_| true))
             .with_isr_nodes(ids(|is_down| !is_down))

@@ -8,20 +8,24 @@ use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterConfigsRequestData, ApiKey,
     ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData, CreateAclsRequestData,
     CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
-    DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData, DescribeClusterRequestData,
-    DescribeConfigsRequestData, DescribeGroupsRequestData, DescribeLogDirsRequestData,
-    DescribeProducersRequestData, DescribeTransactionsRequestData, EndTxnRequestData,
+    DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData,
+    DescribeClientQuotasRequestData, DescribeClusterRequestData, DescribeConfigsRequestData,
+    DescribeGroupsRequestData, DescribeLogDirsRequestData, DescribeProducersRequestData,
+    DescribeTransactionsRequestData, DescribeUserScramCredentialsRequestData, EndTxnRequestData,
     FindCoordinatorRequestData, HeartbeatRequestData, IncrementalAlterConfigsRequestData,
     InitProducerIdRequestData, JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData,
-    ListOffsetsRequestData, ListTransactionsRequestData, MetadataRequestData, OffsetCommitRequestData,
-    OffsetDeleteRequestData, OffsetFetchRequestData, SyncGroupRequestData, TxnOffsetCommitRequestData,
+    ListOffsetsRequestData, ListPartitionReassignmentsRequestData, ListTransactionsRequestData,
+    MetadataRequestData, OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData,
+    SyncGroupRequestData, TxnOffsetCommitRequestData,
 };
 
 use super::groups::{self, admin, classic, consumer};
 use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
-use super::{acls, cluster, log_dirs, offsets, produce, settings, topics, transactions};
+use super::{
+    acls, cluster, log_dirs, offsets, produce, reassignments, settings, topics, transactions, users,
+};
 
 impl KafkaRequest {
     /// Serves all requests except `Produce`, `Fetch` and those that concern the connection itself.
@@ -76,6 +80,13 @@ impl KafkaRequest {
             ApiKey::DescribeAcls => serve!(DescribeAclsRequestData, acls::describe),
             ApiKey::CreateAcls => serve!(CreateAclsRequestData, acls::create),
             ApiKey::DeleteAcls => serve!(DeleteAclsRequestData, acls::delete),
+            ApiKey::DescribeClientQuotas => serve!(DescribeClientQuotasRequestData, users::describe_quotas),
+            ApiKey::DescribeUserScramCredentials => {
+                serve!(DescribeUserScramCredentialsRequestData, users::describe_credentials)
+            }
+            ApiKey::ListPartitionReassignments => {
+                serve!(ListPartitionReassignmentsRequestData, reassignments::list)
+            }
             ApiKey::CreatePartitions => serve!(CreatePartitionsRequestData, topics::create_partitions),
             ApiKey::DescribeCluster => serve!(DescribeClusterRequestData, cluster::describe),
             ApiKey::FindCoordinator => {

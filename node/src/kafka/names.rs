@@ -51,6 +51,12 @@ pub(super) fn parse_name(text: &KafkaString) -> Result<Name, Problem> {
     text.as_str().parse().map_err(|error| Problem::new(Code::InvalidName, format!("{error}")))
 }
 
+/// Whether Kafka has an internal topic of this name. Monitors would take an empty one for a cluster without groups.
+pub(super) fn is_reserved(name: &KafkaString) -> bool {
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"]
+        .contains(&name.as_str())
+}
+
 pub(super) fn topic_id(uuid: KafkaUuid) -> TopicId {
     TopicId(u128::from_be_bytes(uuid.to_bytes()))
 }

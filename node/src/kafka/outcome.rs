@@ -188,6 +188,7 @@ responses! { |response, outcome|
         named!(outcome, response.groups, group_id);
     }
     DeleteGroupsResponseData => { named!(outcome, response.results, group_id); }
+    DescribeUserScramCredentialsResponseData => { named!(outcome, response.results, user); }
     CreateAclsResponseData => { response.results.iter().for_each(|result| outcome.add(result.error_code)); }
     DeleteAclsResponseData => {
         response.filter_results.iter().for_each(|result| outcome.add(result.error_code));
@@ -195,6 +196,7 @@ responses! { |response, outcome|
     JoinGroupResponseData | SyncGroupResponseData | HeartbeatResponseData | LeaveGroupResponseData
     | ConsumerGroupHeartbeatResponseData | ListGroupsResponseData | InitProducerIdResponseData
     | AddOffsetsToTxnResponseData | EndTxnResponseData | ListTransactionsResponseData
+    | DescribeClientQuotasResponseData | ListPartitionReassignmentsResponseData
     | DescribeAclsResponseData | DescribeLogDirsResponseData | DescribeClusterResponseData => {
         outcome.add(response.error_code);
     }

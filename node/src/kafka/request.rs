@@ -28,7 +28,7 @@ use crate::service::ending::EndedRequest;
 ///
 /// Clients with old versions of librdkafka do not compress unless `Produce` and `SaslHandshake` begin at version 0. The earliest
 /// versions of `Produce` are therefore announced, but not served.
-const SERVED: [(ApiKey, i16, i16); 40] = [
+const SERVED: [(ApiKey, i16, i16); 43] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 17),
     (ApiKey::ListOffsets, 1, 10),
@@ -62,7 +62,10 @@ const SERVED: [(ApiKey, i16, i16); 40] = [
     (ApiKey::CreatePartitions, 0, 3),
     (ApiKey::DeleteGroups, 0, 2),
     (ApiKey::IncrementalAlterConfigs, 0, 1),
+    (ApiKey::ListPartitionReassignments, 0, 0),
     (ApiKey::OffsetDelete, 0, 0),
+    (ApiKey::DescribeClientQuotas, 0, 1),
+    (ApiKey::DescribeUserScramCredentials, 0, 0),
     (ApiKey::DescribeCluster, 0, 2),
     (ApiKey::DescribeProducers, 0, 0),
     (ApiKey::DescribeTransactions, 0, 0),
@@ -277,8 +280,10 @@ fn versions() -> ApiVersionsResponseData {
 }
 
 /// The response to a client that asked for versions in a way which this peer does not know. It has the oldest format.
+/// It only lists this request. With the whole list, franz-go would not ask again, and would miss the features.
 pub(super) fn unknown_versions(correlation: i32) -> kacrab_protocol::Result<Bytes> {
-    let body = versions().with_error_code(ErrorCode::UnsupportedVersion.into());
+    let mut body = versions().with_error_code(ErrorCode::UnsupportedVersion.into());
+    body.api_keys.retain(|api| api.api_key == ApiKey::ApiVersions as i16);
     response(correlation, 0, |out| body.write(out, 0))
 }
 
@@ -309,6 +314,8 @@ brokers and controllers.
         match key {
             ApiKey::Produce => "versions 0 to 2 are only announced, so that old clients compress",
             ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => "always `SECURITY_DISABLED`",
+            ApiKey::DescribeClientQuotas | ApiKey::DescribeUserScramCredentials => "always empty",
+            ApiKey::ListPartitionReassignments => "the partitions of moving slots",
             _ => "",
         }
     }
@@ -333,5 +340,12 @@ brokers and controllers.
             std::fs::read_to_string(path).is_ok_and(|committed| committed == page),
             "docs/reference/kafka.md differs; to update it: HCUBE_BLESS=1 cargo test -p hcube-node --lib reference"
         );
+    }
+
+    #[test]
+    fn a_newer_client_only_learns_how_to_ask_again() {
+        let body = ApiVersionsResponseData::read(&mut unknown_versions(1).unwrap().split_off(8), 0).unwrap();
+        let keys: Vec<_> = body.api_keys.iter().map(|api| (api.api_key, api.max_version)).collect();
+        assert_eq!(keys, [(ApiKey::ApiVersions as i16, 4)]);
     }
 }

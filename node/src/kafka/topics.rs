@@ -16,7 +16,7 @@ use kacrab_protocol::generated::{
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
 use super::error;
-use super::names::{TopicKey, parse_name, uuid};
+use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::request::KafkaContext;
 use crate::service::caller::TopicAccess;
 use crate::service::topic_settings::{TopicSettings, set_partitioner};
@@ -74,6 +74,11 @@ async fn create_topic(
     validate_only: bool,
 ) -> Result<CreatableTopicResult, Problem> {
     let name = parse_name(&topic.name)?;
+    if is_reserved(&topic.name) {
+        let detail =
+            format!("{name} is an internal topic of Kafka, which hcube does not have; choose another name");
+        return Err(Problem::new(Code::InvalidName, detail));
+    }
     if topic.replication_factor == 0 || topic.replication_factor < -1 {
         return Err(
             Problem::invalid("the replication factor must be positive, or -1").with("setting", "replicas")

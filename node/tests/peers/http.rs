@@ -14,6 +14,7 @@ mod kafka_connections;
 mod kafka_fetch;
 mod kafka_leaders;
 mod kafka_log;
+mod kafka_monitors;
 mod kafka_records;
 mod kafka_refusals;
 mod kafka_settings;
