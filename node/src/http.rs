@@ -29,6 +29,7 @@ pub(crate) mod router;
 mod subscribe;
 mod times;
 mod topics;
+mod trace_context;
 mod transactions;
 mod upgrade;
 mod usage;

@@ -10,7 +10,7 @@ use http::{HeaderName, StatusCode};
 use super::body::{RequestBody, Response};
 use super::context::RequestContext;
 use super::error::ServeError;
-use super::response;
+use super::{response, trace_context};
 use crate::service::append::{
     Appended, AppendedBatches, append_batch, append_message, append_messages, publish_target,
 };
@@ -40,7 +40,7 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
         PublishFormat::Single | PublishFormat::Batch => None,
     };
     context.connection.limits.rates.admit_publish(&context.broker, bytes.len())?;
-    let (request, content) = run_blocking(bytes.len(), move || {
+    let (request, mut content) = run_blocking(bytes.len(), move || {
         let content = match request.format {
             PublishFormat::Batch => Content::Batch(PublishRequest::any_batch(bytes, limits)?),
             PublishFormat::Single | PublishFormat::Ndjson => {
@@ -50,6 +50,9 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
         Ok::<_, Problem>((request, content))
     })
     .await?;
+    if let (PublishFormat::Single, Content::Messages(messages)) = (request.format, &mut content) {
+        trace_context::add(&context.parts.headers, &mut messages[0].record, limits.message_bytes);
+    }
     let response = append(context, &request, &content).await;
     drop((body.memory, work));
     Ok(response?)

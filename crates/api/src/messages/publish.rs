@@ -12,11 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::incoming::{ParsedMessage, parse_lines};
 use super::limits::{PublishLimits, check_record};
 use super::line::LineFault;
-use super::query::partition_query;
 use crate::error::{Code, Problem};
 use crate::headers;
 use crate::media::PublishFormat;
-use crate::{percent, unicode};
+use crate::{percent, query, unicode};
 
 /// Headers and query parameters of a publish request, validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +45,8 @@ impl PublishRequest {
         let content_type = content_type.map(|value| String::from_utf8_lossy(value.as_bytes()));
         let format = PublishFormat::of(content_type.as_deref());
         let producer = producer(map)?;
-        let partition = match (number(map, headers::PARTITION)?, partition_query(query)?) {
+        let parameters = PublishParameters::parse(query.unwrap_or_default())?;
+        let partition = match (number(map, headers::PARTITION)?, parameters.partition) {
             (Some(header), Some(query)) if header != query => {
                 return Err(Problem::invalid(
                     "the header Hcube-Partition and the parameter partition differ",
@@ -58,7 +58,7 @@ impl PublishRequest {
             Some(value) => Some(unescape(headers::KEY, value.as_bytes())?),
             None => None,
         };
-        let headers = record_headers(map)?;
+        let headers = record_headers(map, parameters.has_kafka_events)?;
         let request = Self { format, producer, partition, key, headers };
         request.check()?;
         Ok(request)
@@ -237,6 +237,30 @@ impl PublishRequest {
     }
 }
 
+#[derive(Default)]
+struct PublishParameters {
+    partition: Option<u16>,
+    /// Whether the attributes of a CloudEvent are stored as in its Kafka binding.
+    has_kafka_events: bool,
+}
+
+impl PublishParameters {
+    fn parse(text: &str) -> Result<Self, Problem> {
+        let mut parameters = Self::default();
+        for (name, value) in query::pairs(text)? {
+            match (name.as_str(), value.as_str()) {
+                ("partition", _) => parameters.partition = Some(query::number(&name, &value, 0, u16::MAX)?),
+                ("cloudevents", "http" | "kafka") => parameters.has_kafka_events = value == "kafka",
+                ("cloudevents", _) => {
+                    return Err(Problem::invalid(format!("cloudevents: {value:?} is not http or kafka")));
+                }
+                _ => return Err(query::unknown_parameter(&name)),
+            }
+        }
+        Ok(parameters)
+    }
+}
+
 /// Adds what the sender of an HTTP request can do about an invalid line.
 fn with_hint(mut problem: Problem) -> Problem {
     let hint = match LineFault::of(&problem) {
@@ -279,7 +303,7 @@ fn producer(map: &HeaderMap) -> Result<BatchProducer, Problem> {
     Ok(BatchProducer { id, epoch: epoch.unwrap_or(0), sequence })
 }
 
-fn record_headers(map: &HeaderMap) -> Result<Vec<(String, Bytes)>, Problem> {
+fn record_headers(map: &HeaderMap, has_kafka_events: bool) -> Result<Vec<(String, Bytes)>, Problem> {
     let mut headers = Vec::new();
     for (name, value) in map {
         match name.as_str().strip_prefix(headers::HEADER_PREFIX) {
@@ -291,7 +315,14 @@ fn record_headers(map: &HeaderMap) -> Result<Vec<(String, Bytes)>, Problem> {
                 || name.as_str().starts_with(headers::CLOUD_EVENTS_PREFIX) =>
             {
                 check_utf8(name.as_str(), value.as_bytes())?;
-                headers.push((name.to_string(), Bytes::copy_from_slice(value.as_bytes())));
+                let raw = Bytes::copy_from_slice(value.as_bytes());
+                headers.push(match name.as_str().strip_prefix(headers::CLOUD_EVENTS_PREFIX) {
+                    // Only the HTTP binding has percent-encoding, and some of its senders leave it out.
+                    Some(attribute) if has_kafka_events => {
+                        (format!("ce_{attribute}"), unescape(attribute, &raw).unwrap_or(raw))
+                    }
+                    _ => (name.to_string(), raw),
+                });
             }
             None => {}
         }

@@ -250,3 +250,28 @@ async fn a_publish_takes_the_route_that_the_api_shows() {
         assert_eq!(published.header("hcube-path"), labels.join(">"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_message_keeps_the_trace_of_its_request() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    let path = "/v1/topics/t/messages";
+    let parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+    let traced = || {
+        cube.post(0, path)
+            .header("traceparent", parent)
+            .header("tracestate", "a=1")
+            .header("tracestate", "b=2")
+    };
+    for request in [
+        traced().body("x"),
+        traced().header("hcube-header-traceparent", "own").body("x"),
+        traced().header("content-type", "application/x-ndjson").body(r#"{"value":1}"#),
+        traced().body("x".repeat(1 << 20)),
+    ] {
+        assert_eq!(send(request).await.status, 200);
+    }
+    let messages = cube.pull_at_least(0, &format!("{path}?from=earliest"), 2).await;
+    assert_eq!(messages[0]["headers"], json!({ "traceparent": parent, "tracestate": "a=1,b=2" }));
+    assert_eq!(messages[1]["headers"], json!({ "traceparent": "own" }));
+}

@@ -222,3 +222,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn cloud_events_get_the_names_of_the_kafka_binding_on_request() {
+    let event = map(&[("ce-id", "50%"), ("ce-subject", "K%C3%B6ln"), ("content-type", "text/plain")]);
+    let stored = PublishRequest::parse(&event, Some("cloudevents=kafka")).unwrap().headers;
+    let expected = [("ce_id", "50%"), ("ce_subject", "Köln"), ("content-type", "text/plain")];
+    assert_eq!(stored, expected.map(|(name, value)| (name.to_owned(), Bytes::from(value))));
+    assert!(PublishRequest::parse(&event, Some("cloudevents=amqp")).is_err());
+}

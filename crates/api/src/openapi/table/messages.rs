@@ -21,8 +21,9 @@ fn publish() -> Route {
         description: "A body is one message, which is stored unchanged together with its Content-Type. Only \
                       application/x-ndjson, with its other names such as application/jsonl, and \
                       application/vnd.hcube.batch contain several messages. The HTTP header `Hcube-Header-NAME` sets the \
-                      message header NAME, in lower case; its value is percent-encoded. Headers `ce-*` (CloudEvents) need \
-                      no prefix and are stored unchanged. The body may have a `Content-Encoding`: gzip, deflate or zstd.",
+                      message header NAME, in lower case; its value is percent-encoded. Headers `ce-*` (CloudEvents), \
+                      `traceparent` and `tracestate` need no prefix and are stored unchanged. \
+                      The body may have a `Content-Encoding`: gzip, deflate or zstd.",
         parameters: vec![
             in_topic(),
             parameter(
@@ -30,6 +31,12 @@ fn publish() -> Route {
                 "partition",
                 of::<u16>(),
                 "Partition of the messages that do not set their own.",
+            ),
+            parameter(
+                ParameterLocation::Query,
+                "cloudevents",
+                of::<String>(),
+                "With `kafka`, headers `ce-*` are decoded and stored as `ce_*`, which Kafka's clients expect. Defaults to `http`.",
             ),
             header(
                 "Hcube-Partition",
