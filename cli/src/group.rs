@@ -7,7 +7,7 @@ use hcube_client::Client;
 use hcube_core::consumer_group::GroupOrder;
 use hcube_core::topic::alias_of;
 
-use crate::args::groups::{AnyGroupName, GroupCommand, GroupName, LagArgs, SoughtGroup};
+use crate::args::groups::{GroupCommand, GroupName, LagArgs, SoughtGroup};
 pub use crate::rough_time::about;
 use crate::topic::age_text;
 
@@ -46,11 +46,13 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             ));
             show(&created.group, output)
         }
-        GroupCommand::Reset { group: AnyGroupName { topic, group }, kafka, to, partition } => {
+        GroupCommand::Reset { group: SoughtGroup { topic, group }, kafka, to, partition } => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
             let reset = ResetGroup { to: to.to_start(client, &topic, partition).await?, partition };
             AnyGroup::new(client, &topic, &group, kafka).reset(&reset, output).await
         }
-        GroupCommand::Delete { group: AnyGroupName { topic, group }, kafka } => {
+        GroupCommand::Delete { group: SoughtGroup { topic, group }, kafka } => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
             AnyGroup::new(client, &topic, &group, kafka).delete().await?;
             output.info(format_args!("{group} deleted"));
             if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }

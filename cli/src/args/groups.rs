@@ -41,10 +41,10 @@ pub enum GroupCommand {
         settings: GroupSettingsArgs,
     },
     /// Move a group to another position; stop Kafka clients first
-    #[command(alias = "seek")]
+    #[command(alias = "seek", allow_missing_positional = true)]
     Reset {
         #[command(flatten)]
-        group: AnyGroupName,
+        group: SoughtGroup,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -57,10 +57,10 @@ pub enum GroupCommand {
         partition: Option<u16>,
     },
     /// Delete a group and its progress; stop its consumers first, since a pull creates it again
-    #[command(aliases = ["rm", "del", "remove"])]
+    #[command(aliases = ["rm", "del", "remove"], allow_missing_positional = true)]
     Delete {
         #[command(flatten)]
-        group: AnyGroupName,
+        group: SoughtGroup,
         /// The group of Kafka clients, if hcube has a group of its own with the same name
         #[arg(long)]
         kafka: bool,
@@ -97,16 +97,6 @@ pub struct GroupName {
 }
 
 /// A consumer group of either kind. The name of a group of Kafka clients is any text.
-#[derive(Debug, Clone, Args)]
-pub struct AnyGroupName {
-    /// Topic
-    pub topic: Name,
-    /// Consumer group
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub group: String,
-}
-
-/// A consumer group of either kind, for commands that change nothing.
 #[derive(Debug, Clone, Args)]
 pub struct SoughtGroup {
     /// Topic [default: the one that has this group]

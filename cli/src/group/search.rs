@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Code;
 use hcube_api::groups::GroupDescription;
@@ -66,6 +67,22 @@ pub async fn topic_of(
         shell::word(group.as_ref())
     );
     Ok(first.clone())
+}
+
+/// Like [`topic_of`], but fails if some groups are unknown, because the user may mean one of those.
+pub async fn topic_to_change(
+    client: &Client,
+    topic: Option<Name>,
+    group: &str,
+    output: &Output,
+) -> anyhow::Result<Name> {
+    if let Some(topic) = topic {
+        return Ok(topic);
+    }
+    client.kafka_groups(None).await.context("cannot search all groups; write the topic before the group")?;
+    let topic = topic_of(client, None, group, output).await?;
+    output.info(format_args!("{group} is a group of topic {topic}"));
+    Ok(topic)
 }
 
 async fn named(client: &Client, name: &Name, output: &Output) -> Result<AllGroups, Error> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use hcube_api::cluster::{Cluster, MemberState};
+use hcube_api::cluster::{Cluster, MemberState, SlotPlacement};
 use hcube_core::ids::{Slot, Vertex};
 use hcube_local::fleet::Fleet;
 
@@ -26,11 +26,8 @@ pub async fn slots_led_by(fleet: &Fleet, vertex: Vertex) -> Vec<Slot> {
     led.map(|slot| slot.slot).collect()
 }
 
-/// Describes the leaders of slots after their leader was stopped.
+/// Describes the leaders of slots after their leader was stopped, and all slots that now lack a majority.
 pub async fn describe(fleet: &Fleet, stopped: Vertex, slots: &[Slot]) -> String {
-    if slots.is_empty() {
-        return String::new();
-    }
     // Until the other peers notice that it is down, the status would wait for a response of this peer.
     let begun = Instant::now();
     while begun.elapsed() < NOTICE_TIMEOUT
@@ -54,7 +51,13 @@ pub async fn describe(fleet: &Fleet, stopped: Vertex, slots: &[Slot]) -> String 
 fn describe_leaders(cluster: &Cluster, slots: &[Slot]) -> String {
     let now = || cluster.slots.iter().filter(|slot| slots.contains(&slot.slot));
     let without = now().filter(|slot| slot.leader.is_none()).count();
-    let blocked = now().filter(|slot| slot.majority_down || slot.majority_lost).count();
+    let blocked = cluster.slots.iter().filter(|slot| lacks_majority(cluster, slot)).count();
+    if blocked > 0 {
+        return format!(
+            "; {blocked} of {} slots cannot have a leader until more of their peers run",
+            cluster.slots.len()
+        );
+    }
     let led = slots.len();
     let which = |count: usize| match led {
         1 => "its slot".to_owned(),
@@ -62,13 +65,20 @@ fn describe_leaders(cluster: &Cluster, slots: &[Slot]) -> String {
         _ => format!("{count} of its {led} slots"),
     };
     match (led, without) {
+        (0, _) => String::new(),
         (1, 0) => "; another peer leads its slot now".to_owned(),
         (_, 0) => format!("; other peers lead its {led} slots now"),
-        _ if blocked > 0 => {
-            format!("; {} cannot elect a leader until more of their peers run", which(blocked))
-        }
         _ => format!("; electing a new leader for {}, usually within half a second", which(without)),
     }
+}
+
+/// A slot can also lose its majority with a follower. Its leader still reports itself for a moment.
+fn lacks_majority(cluster: &Cluster, slot: &SlotPlacement) -> bool {
+    let down = cluster
+        .members
+        .iter()
+        .filter(|member| member.state == MemberState::Down && slot.replicas.contains(&member.label));
+    slot.majority_down || slot.majority_lost || 2 * down.count() > slot.replicas.len()
 }
 
 async fn status(fleet: &Fleet) -> Option<Cluster> {
@@ -87,7 +97,9 @@ mod tests {
         assert!(describe_leaders(&cluster(), &slots).contains("for 1 of its 2 slots"));
         let mut blocked = cluster();
         blocked.slots[1].majority_down = true;
-        assert!(describe_leaders(&blocked, &slots).contains("1 of its 2 slots cannot"));
+        for led in 0..=2 {
+            assert!(describe_leaders(&blocked, &slots[..led]).contains("cannot"), "{led}");
+        }
         assert!(describe_leaders(&cluster(), &slots[..1]).contains("another peer leads"));
     }
 }

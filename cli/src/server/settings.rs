@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 
-use super::address::{BASE_PORT, STRIDE, host_of, host_port};
+use super::address::{BASE_PORT, STRIDE, host_of, host_port, is_loopback};
 use super::files::{ConfigDir, SECRET, SETTINGS, TOKEN};
 use crate::args::server::PeerArgs;
 
@@ -71,13 +71,16 @@ impl Settings {
         let data_dir = args.data_dir.clone().or_else(|| Some(known.as_ref()?.data_dir()));
         let data_dir = data_dir.unwrap_or_else(|| "/var/lib/hcube".into());
         let data_dir = std::path::absolute(&data_dir).context("invalid data directory")?;
-        let mut settings = Self::new(files, any_address(), base_port.unwrap_or(BASE_PORT), &data_dir);
+        let known_host = known.as_ref().and_then(Self::host);
+        let listen = listen_address(args.address.as_deref().or(known_host));
+        let listens_elsewhere = args.base_port.is_some() || listen != listen_address(known_host);
+        let mut settings = Self::new(files, listen, base_port.unwrap_or(BASE_PORT), &data_dir);
         if let Some(zone) = &args.zone {
             settings.set(ZONE, zone);
         }
         // Keeps what users have changed, except for the options of this command.
         let given = [
-            (args.base_port.is_some(), &[CLIENT_LISTEN, PEER_LISTEN, ADMIN_LISTEN][..]),
+            (listens_elsewhere, &[CLIENT_LISTEN, PEER_LISTEN, ADMIN_LISTEN][..]),
             (args.data_dir.is_some(), &[DATA_DIR]),
             (args.zone.is_some(), &[ZONE]),
         ];
@@ -197,6 +200,12 @@ impl std::fmt::Display for Settings {
     }
 }
 
+/// A server with a loopback address is only for this machine, so other machines must not reach it.
+fn listen_address(host: Option<&str>) -> IpAddr {
+    let loopback = host.filter(|host| is_loopback(host));
+    loopback.map_or_else(any_address, |host| host.parse().unwrap_or(Ipv4Addr::LOCALHOST.into()))
+}
+
 /// The address that stands for all addresses of this machine: `::` also accepts IPv4, unless the system forbids that.
 fn any_address() -> IpAddr {
     let only_ipv6 = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only");
@@ -269,5 +278,21 @@ mod tests {
         settings.set_address("fd00::1", &[]).unwrap();
         assert_eq!(settings.addresses().unwrap(), ("[fd00::1]:8100".into(), "[fd00::1]:8000".into()));
         assert_eq!(settings.get(CLIENT_LISTEN), Some("[::]:8000"));
+    }
+
+    #[test]
+    fn a_server_with_a_loopback_address_only_listens_there() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ConfigDir::new(dir.path());
+        for (host, is_local) in [("127.0.0.1", true), ("server1", false), ("localhost", true), ("::1", true)]
+        {
+            let mut settings =
+                Settings::prepare(&files, &PeerArgs { address: Some(host.into()), ..args() }).unwrap();
+            settings.set_address(host, &[]).unwrap();
+            settings.save(&files).unwrap();
+            for name in [CLIENT_LISTEN, PEER_LISTEN, ADMIN_LISTEN] {
+                assert_eq!(settings.listen(name).unwrap().ip().is_loopback(), is_local, "{host}");
+            }
+        }
     }
 }
