@@ -153,7 +153,7 @@ pub enum Command {
     /// Manage consumer groups, which share the messages of a topic
     #[command(subcommand, aliases = ["consumer", "consumers"])]
     Group(GroupCommand),
-    /// List the open transactions, which hold readers back
+    /// List or abort the open transactions, which hold readers back
     #[command(subcommand, alias = "transactions")]
     Transaction(TransactionSubcommand),
     /// Save topics with their messages and consumer groups in a directory
@@ -265,11 +265,17 @@ pub enum PublisherCommand {
 }
 
 /// Arguments of `hcube transaction`.
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Clone, Subcommand)]
 pub enum TransactionSubcommand {
     /// List the transactions that have not ended, oldest first
     #[command(visible_alias = "ls")]
     List,
+    /// Abort an open transaction, as its timeout would; its messages are never delivered
+    #[command(aliases = ["kill", "cancel", "rollback"])]
+    Abort {
+        /// Its transactional id, from `hcube transaction list`
+        id: String,
+    },
 }
 
 /// Arguments of `hcube replica`.

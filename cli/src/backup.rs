@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use hcube_api::Code;
-use hcube_api::groups::GroupDescription;
 use hcube_api::topics::{TopicDescription, TopicDetails};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, counted, message_count};
 use hcube_cli_common::signals;
-use hcube_client::{Client, Error, Name};
+use hcube_client::{Client, Name};
 use hcube_core::access::TopicPattern;
 use indicatif::ProgressBar;
 use jiff::Timestamp;
@@ -19,8 +17,9 @@ use tokio::task::yield_now;
 
 use crate::args::BackupArgs;
 use crate::pull;
-use crate::transfer::groups::{KafkaGroups, report_dead, some_names};
-use crate::transfer::snapshot::{self, Overtaken, SnapshotReader};
+use crate::transfer::groups::{report_dead, some_names};
+use crate::transfer::snapshot::Overtaken;
+use crate::transfer::source::{SourceTopic, is_deleted};
 use crate::transfer::{ReadPartition, compaction};
 
 mod files;
@@ -31,14 +30,20 @@ use files::{BackupWriter, FileWriter, Manifest, TopicBackup};
 /// How often a topic is read again because messages or tombstones were deleted before they were read.
 const ATTEMPTS: u32 = 3;
 
-/// What a topic had when the backup began.
-struct Snapshot {
-    details: TopicDetails,
-    groups: Vec<GroupDescription>,
-}
-
 /// Runs the command.
 pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    for _ in 1..ATTEMPTS {
+        match attempt(args.clone(), connection, output).await {
+            Err(error) if matches!(error.downcast_ref(), Some(Overtaken::Cut)) => {
+                output.info("a compaction was faster; beginning again")
+            }
+            result => return result,
+        }
+    }
+    attempt(args, connection, output).await
+}
+
+async fn attempt(args: BackupArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     let BackupArgs { directory, topics } = args;
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let names = pull::topics(&topics, &connection.client()?).await?;
@@ -46,17 +51,10 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
         return Err(ExitError::not_found("there is no such topic; see `hcube topic list`").into());
     }
     let client = connection.patient_client()?;
-    let kafka = KafkaGroups::read(&client, None).await?;
-    let mut snapshots = Vec::new();
-    for name in names {
-        match take_snapshot(&client, &name).await {
-            Err(error) if is_optional(&name, &topics, &error) => {}
-            snapshot => snapshots.push(snapshot?),
-        }
-    }
-    let details: Vec<_> = snapshots.iter().map(|snapshot| &snapshot.details).collect();
-    snapshot::report_withheld(&client, &details, output).await;
-    let mut backup = Backup { client, topics, kafka, files: BackupWriter::create(&directory)?, output };
+    let mut snapshots = SourceTopic::take_all(&client, &names, |name| is_named(name, &topics)).await?;
+    snapshots.sort_by_key(|snapshot| !snapshot.is_urgent());
+    let is_exact = snapshots.iter().all(|snapshot| snapshot.is_exact);
+    let mut backup = Backup { client, topics, is_exact, files: BackupWriter::create(&directory)?, output };
     let bar =
         output.progress_bar(snapshots.iter().map(|snapshot| snapshot.details.messages()).sum(), "messages");
     let written = tokio::select! {
@@ -70,7 +68,7 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
         Ok(manifest) => manifest,
         Err(error) => return Err(remove(&directory, error)),
     };
-    if !backup.kafka.is_complete {
+    if !backup.is_exact {
         output.info(
             "not kept, because the peers have an earlier version: the times and null headers of Kafka producers, the texts of commits, and the \
              settings of Kafka beside retention",
@@ -79,16 +77,9 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
     report(&manifest, &directory, output)
 }
 
-/// Describes the groups before the topic, so that no position is after the end.
-async fn take_snapshot(client: &Client, name: &Name) -> anyhow::Result<Snapshot> {
-    let groups = client.groups(name).await?;
-    Ok(Snapshot { details: snapshot::details(client, name).await?, groups })
-}
-
-/// Whether a topic was deleted meanwhile that the user did not name.
-fn is_optional(topic: &Name, topics: &[TopicPattern], error: &anyhow::Error) -> bool {
-    let is_deleted = error.downcast_ref::<Error>().and_then(Error::code) == Some(Code::UnknownTopic);
-    is_deleted && !topics.contains(&TopicPattern::Exact(topic.clone()))
+/// Other topics may be deleted during the backup.
+fn is_named(topic: &Name, topics: &[TopicPattern]) -> bool {
+    topics.contains(&TopicPattern::Exact(topic.clone()))
 }
 
 fn remove(directory: &Path, error: anyhow::Error) -> anyhow::Error {
@@ -154,7 +145,8 @@ fn content_text(Manifest { topics, messages, .. }: &Manifest) -> String {
 struct Backup<'o> {
     client: Client,
     topics: Vec<TopicPattern>,
-    kafka: KafkaGroups,
+    /// See [`SourceTopic::is_exact`].
+    is_exact: bool,
     files: BackupWriter,
     output: &'o Output,
 }
@@ -162,7 +154,7 @@ struct Backup<'o> {
 impl Backup<'_> {
     async fn write(
         &mut self,
-        snapshots: Vec<Snapshot>,
+        snapshots: Vec<SourceTopic>,
         bar: &ProgressBar,
     ) -> anyhow::Result<Vec<TopicBackup>> {
         let mut written = Vec::new();
@@ -174,35 +166,39 @@ impl Backup<'_> {
             let partitions = loop {
                 let mut file = self.files.begin(&file_name)?;
                 let begun = bar.position();
-                match self.write_messages(&snapshot.details, &mut file, bar).await {
+                match self.write_messages(&snapshot, &mut file, bar).await {
                     Ok(partitions) => {
                         self.files.add(file)?;
                         break Some(partitions);
                     }
-                    Err(error) if is_optional(&name, &self.topics, &error) => {
+                    Err(error) if is_deleted(&error) && !is_named(&name, &self.topics) => {
                         self.output.info(format_args!(
                             "{name} was deleted meanwhile, and is not part of the backup"
                         ));
                         self.files.discard(file)?;
                         break None;
                     }
-                    Err(error) if error.is::<Overtaken>() && attempt < ATTEMPTS => {}
+                    Err(error)
+                        if !matches!(error.downcast_ref(), None | Some(Overtaken::Cut))
+                            && attempt < ATTEMPTS => {}
                     Err(error) => return Err(error.context(format!("cannot read {name}"))),
                 }
                 attempt += 1;
                 bar.set_position(begun);
-                snapshot = take_snapshot(&self.client, &name).await?;
+                snapshot.refresh(&self.client).await?;
             };
             let Some(partitions) = partitions else { continue };
             let was_compacted = compaction::was_compacted(&snapshot.details);
             let had_transactions = compaction::had_transactions(&snapshot.details);
-            let Snapshot {
+            let SourceTopic {
                 details: TopicDetails { topic, max_message_bytes, settings, partitioner, .. },
                 groups,
+                kafka_groups,
+                ..
             } = snapshot;
             let TopicDescription { owner, retention, read_replicas, .. } = topic;
             written.push(TopicBackup {
-                kafka_groups: self.kafka.take(&name),
+                kafka_groups,
                 name,
                 file: file_name,
                 owner,
@@ -222,16 +218,16 @@ impl Backup<'_> {
 
     async fn write_messages(
         &mut self,
-        topic: &TopicDetails,
+        topic: &SourceTopic,
         file: &mut FileWriter,
         bar: &ProgressBar,
     ) -> anyhow::Result<Vec<ReadPartition>> {
-        let mut stored = SnapshotReader::new(&self.client, topic);
+        let mut stored = topic.reader(&self.client);
         let mut lines = Vec::new();
         loop {
             let messages = stored.next_chunk().await?;
             if messages.is_empty() {
-                self.kafka.is_complete &= stored.has_times;
+                self.is_exact &= stored.has_times;
                 return Ok(stored.partitions());
             }
             lines.clear();

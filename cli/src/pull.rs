@@ -17,6 +17,7 @@ use hcube_core::topic::{KAFKA_GROUPS, Name};
 use crate::args::PullArgs;
 use crate::args::position::Position;
 use crate::stored::{StoredMessages, StoredQuery};
+use crate::transaction::report_waiting;
 
 pub mod start;
 
@@ -66,6 +67,9 @@ pub async fn run(args: PullArgs, client: &Client, output: &Output) -> anyhow::Re
             };
             let name = if printer.has_topic { format!("{}: ", topic.name) } else { String::new() };
             output.info(format_args!("{name}{messages}; to continue, use --from {cursor}"));
+        }
+        if args.read.limit.is_none_or(|limit| printed < limit) {
+            report_waiting(client, stored.positions().map(|(topic, _)| &topic.name), output).await;
         }
         return Ok(());
     }

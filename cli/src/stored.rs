@@ -386,8 +386,21 @@ pub async fn skip_deleted(
     output: &Output,
 ) -> Result<Cursor, Error> {
     let next = client.skip_deleted(topic, position).await?;
-    let skipped = next.iter().map(|(partition, offset)| offset - position.get(partition).unwrap_or(offset));
-    let skipped: u64 = skipped.sum();
+    let mut skipped = 0;
+    for (partition, start) in next.iter() {
+        let Some(from) = position.get(partition).filter(|from| *from < start) else { continue };
+        // The peer accepts an offset after which only markers and aborted messages were deleted.
+        let query = PullQuery {
+            partition: Some(partition),
+            from: Some(Start::Offset(from)),
+            limit: 1,
+            max_bytes: 1,
+            ..PullQuery::default()
+        };
+        if client.pull(topic, &query).await.is_err() {
+            skipped += start - from;
+        }
+    }
     if skipped > 0 {
         let has_holes = client.topic_details(topic).await.is_ok_and(|details| may_have_holes(&details));
         let messages = format!("{}{}", if has_holes { "up to " } else { "" }, message_count(skipped));

@@ -23,6 +23,7 @@ use crate::args::{PullArgs, SubscribeArgs};
 use crate::group;
 use crate::pull;
 use crate::stored::{StoredMessages, StoredQuery, skip_deleted};
+use crate::transaction::report_waiting;
 
 mod pipe;
 
@@ -142,6 +143,9 @@ impl Subscription<'_> {
                     self.stop.send_replace(true);
                 }
             }
+        }
+        if !*self.stop.borrow() {
+            report_waiting(self.client, &topics, self.output).await;
         }
         Ok(())
     }

@@ -25,7 +25,8 @@ use crate::args::position::Position;
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 use crate::pull;
-use crate::transfer::compaction::{had_transactions, has_policy};
+use crate::transaction::report_waiting_in;
+use crate::transfer::compaction::{has_policy, may_have_holes};
 
 pub mod copy;
 
@@ -117,6 +118,7 @@ pub async fn run(
                     cleanup_text(*retention, is_compacted(details.compaction.as_ref())),
                     others_text(&details)
                 ));
+                report_waiting_in(&client, &details, output).await;
             }
             output.document(&details, describe_details)
         }
@@ -185,13 +187,17 @@ pub async fn run(
             }
             let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
             let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
+            let count = |details: &TopicDetails| Some(details.messages()? + details.open_messages());
             let mut about = "";
-            let has_holes = stored.messages() != stored.topic.messages() || had_transactions(&stored);
-            if let Some(before) = stored.messages().filter(|_| has_holes) {
-                // Peers estimate the messages in a part of a partition with holes.
-                let left = client.topic_details(&topic).await?.messages().unwrap_or(0);
+            if let Some(before) = count(&stored).filter(|_| may_have_holes(&stored)) {
+                // Peers estimate the messages in a large part of a partition with holes.
+                let left = count(&client.topic_details(&topic).await?).unwrap_or(0);
                 deleted = before.saturating_sub(left).min(deleted);
-                about = if left > 0 && deleted > 0 { "about " } else { "" };
+                about = if left > 0 && deleted > 0 && stored.messages() != stored.topic.messages() {
+                    "about "
+                } else {
+                    ""
+                };
             }
             output.info(format_args!("{topic}: deleted {about}{}", message_count(deleted)));
             output.document(&purged, describe)

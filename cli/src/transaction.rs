@@ -1,22 +1,82 @@
 //! `hcube transaction`.
 
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
 use hcube_api::Code;
+use hcube_api::topics::TopicDetails;
 use hcube_api::transactions::{TransactionList, TransactionPhase, TransactionSummary};
-use hcube_cli_common::output::{Output, Table, counted, one_line};
-use hcube_client::{Client, Error};
+use hcube_cli_common::exit::ExitError;
+use hcube_cli_common::output::{Output, Table, counted, grouped, message_count, one_line};
+use hcube_client::{Client, Error, Name};
+use tokio::time::timeout;
 
 use crate::args::TransactionSubcommand;
 use crate::rough_time::about;
 use crate::transfer::groups::some_names;
 
+/// Topics that are described at the same time.
+const CONCURRENCY: usize = 16;
+const HINT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Runs the command.
 pub async fn run(command: TransactionSubcommand, client: &Client, output: &Output) -> anyhow::Result<()> {
-    let TransactionSubcommand::List = command;
+    if let TransactionSubcommand::Abort { id } = command {
+        return abort(&id, client, output).await;
+    }
     let list = list(client).await?;
     if !list.silent_slots.is_empty() {
         output.info(format_args!("{}; check `hcube cluster status`", silence_text(&list)));
     }
     output.document(&list, table)
+}
+
+async fn abort(id: &str, client: &Client, output: &Output) -> anyhow::Result<()> {
+    if !client.abort_transaction(id).await? {
+        return Err(ExitError::not_found(format!(
+            "{} has no open transaction; see `hcube transaction list`",
+            one_line(id)
+        ))
+        .into());
+    }
+    output.info(format_args!("the transaction of {} is aborted", one_line(id)));
+    if output.is_json() { output.json(&serde_json::json!({ "aborted": id })) } else { Ok(()) }
+}
+
+/// Names the messages of these topics that readers cannot receive yet. It is only a hint, so errors are ignored.
+pub async fn report_waiting<'t>(
+    client: &Client,
+    topics: impl IntoIterator<Item = &'t Name>,
+    output: &Output,
+) {
+    let report = async {
+        let described = stream::iter(topics).map(|topic| client.topic_details(topic)).buffered(CONCURRENCY);
+        let mut described = std::pin::pin!(described);
+        while let Some(Ok(details)) = described.next().await {
+            report_waiting_in(client, &details, output).await;
+        }
+    };
+    let _late = timeout(HINT_TIMEOUT, report).await;
+}
+
+/// Like [`report_waiting`], for a topic that is described already.
+pub async fn report_waiting_in(client: &Client, details: &TopicDetails, output: &Output) {
+    let topic = &details.topic.name;
+    let counts = match (details.open_messages(), details.waiting_messages()) {
+        (0, 0) => return,
+        (open, 0) => format!("{} in", message_count(open)),
+        (0, waiting) => format!("{} waiting behind", message_count(waiting)),
+        (open, waiting) => format!("{} waiting behind {} in", message_count(waiting), grouped(open)),
+    };
+    let all = list(client).await.unwrap_or_default().transactions;
+    let ids: Vec<_> =
+        all.iter().filter(|it| it.topics.iter().any(|it| it.topic == *topic)).map(|it| &it.id).collect();
+    let transactions = match ids.len() {
+        0 => "an open transaction".to_owned(),
+        1 => format!("the open transaction {}", some_names(&ids)),
+        _ => format!("the open transactions {}", some_names(&ids)),
+    };
+    output.info(format_args!("{topic}: {counts} {transactions}; see `hcube transaction list`"));
 }
 
 /// Returns the transactions that have not ended. Peers of earlier versions have none.

@@ -4,6 +4,7 @@ pub mod compaction;
 pub mod groups;
 pub mod size_limit;
 pub mod snapshot;
+pub mod source;
 pub mod time_order;
 mod waves;
 pub mod writer;

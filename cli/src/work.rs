@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::args::WorkArgs;
 use crate::subscribe::{group_error, long_running_client, report_new_group};
+use crate::transaction::report_waiting;
 
 mod stderr;
 
@@ -118,6 +119,9 @@ pub async fn run(args: WorkArgs, connection: &Connection, output: &Output) -> an
     }
     output.info(total.text());
     result.map_err(|error| group_error(error, &group))?;
+    if stop_when_empty {
+        report_waiting(&client, [&topic], output).await;
+    }
     // A command that ends by itself is often run by cron or CI, which only see the exit code.
     anyhow::ensure!(
         !stop_when_empty || total.dead == 0,

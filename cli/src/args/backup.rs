@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use hcube_core::access::TopicPattern;
+use hcube_core::topic::Name;
 
 use super::list::item;
 
@@ -34,6 +35,9 @@ pub struct RestoreArgs {
     /// Topics; a `*` at the end stands for any text
     #[arg(long, alias = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',', default_value = "*", value_parser = item::<TopicPattern>)]
     pub topics: Vec<TopicPattern>,
+    /// Restore one topic under this name, beside the original
+    #[arg(long = "as", aliases = ["rename", "to"], value_name = "TOPIC")]
+    pub new_name: Option<Name>,
     /// Only check the files and list the topics; needs no hypercube
     #[arg(long, aliases = ["verify", "list", "dry-run"])]
     pub check: bool,
@@ -42,6 +46,10 @@ pub struct RestoreArgs {
 /// Refuses the subcommands that other tools have, because they would become the name of the directory.
 fn parse_directory(text: &str) -> Result<PathBuf, String> {
     match text {
+        "-" => Err(
+            "a backup is a directory; pack it with `tar`, or print messages with `hcube pull TOPIC -o json`"
+                .into(),
+        ),
         "create" | "new" | "save" => Err("use `hcube backup DIRECTORY`".into()),
         "restore" | "load" | "list" | "ls" | "check" | "verify" => {
             Err("use `hcube restore DIRECTORY`, with --check to list what it contains".into())

@@ -8,6 +8,7 @@ mod runs;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -100,6 +101,13 @@ pub fn file_name(topic: &Name, index: usize) -> String {
     }
 }
 
+/// Like the data of a peer, a backup is only for its owner.
+fn private_file() -> fs::OpenOptions {
+    let mut options = File::options();
+    options.write(true).mode(0o600);
+    options
+}
+
 /// Writes a backup.
 pub struct BackupWriter {
     directory: PathBuf,
@@ -124,7 +132,7 @@ impl BackupWriter {
         if fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some()) {
             bail!("{shown} is not empty; choose a new directory for each backup");
         }
-        let created = fs::create_dir_all(directory.join(TOPICS));
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory.join(TOPICS));
         created.with_context(|| format!("cannot create {shown}"))?;
         Ok(Self { directory: directory.to_owned(), checksums: String::new() })
     }
@@ -132,7 +140,11 @@ impl BackupWriter {
     /// Begins a file, or begins it again.
     pub fn begin(&self, name: &str) -> anyhow::Result<FileWriter> {
         let path = self.directory.join(name);
-        let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        let file = private_file()
+            .create(true)
+            .truncate(true)
+            .open(&path)
+            .with_context(|| format!("cannot create {}", path.display()))?;
         Ok(FileWriter { name: name.to_owned(), path, file, sha256: Sha256::new() })
     }
 
@@ -161,7 +173,7 @@ impl BackupWriter {
         let shown = self.directory.display();
         sync(&self.directory.join(TOPICS)).with_context(|| format!("cannot write {shown}"))?;
         let write = || {
-            let mut file = File::create_new(self.directory.join(CHECKSUMS))?;
+            let mut file = private_file().create_new(true).open(self.directory.join(CHECKSUMS))?;
             file.write_all(self.checksums.as_bytes())?;
             file.sync_all()?;
             sync(&self.directory)

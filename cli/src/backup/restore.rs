@@ -33,6 +33,12 @@ type Counts = BTreeMap<u16, u64>;
 pub async fn run(args: RestoreArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     let mut backup = BackupReader::open(&args.directory)?;
     select(&mut backup.manifest, &args.topics)?;
+    if let Some(name) = args.new_name {
+        let [topic] = &mut backup.manifest.topics[..] else {
+            bail!("--as renames one topic; select it with --topics")
+        };
+        topic.name = name;
+    }
     let topics = &backup.manifest.topics;
     let bar = output.progress_bar(Some(backup.bytes()), "bytes checked");
     let mut damaged = backup.damaged(topics.iter().map(|topic| topic.file.as_str()), &bar);
@@ -171,8 +177,7 @@ impl Restore<'_> {
         if !is_beginning {
             return other();
         }
-        // Open and aborted transactions use offsets beyond the high watermark.
-        if compaction::had_transactions(details) {
+        if compaction::used_transactions(details) {
             return Ok(Err("has had transactions of its own".to_owned()));
         }
         let is_complete = stored.values().sum::<u64>() == topic.messages();

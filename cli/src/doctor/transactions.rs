@@ -44,7 +44,7 @@ fn problem(transaction: &TransactionSummary) -> Finding {
     let (end, next_step) = match transaction.phase {
         TransactionPhase::Open if left_ms > 0 => (
             format!("it times out in {}", about(left_ms.div_ceil(1000))),
-            "check the producer with this transactional.id; its restart ends the transaction, and so does the timeout",
+            "check the producer with this transactional.id; to end the transaction now, use `hcube transaction abort ID`",
         ),
         TransactionPhase::Open => ("it has timed out".to_owned(), "hcube cluster status"),
         phase => (format!("it is {}, and waits for a partition", phase_text(phase)), "hcube cluster status"),

@@ -9,6 +9,7 @@ use hcube_client::{Client, Error};
 use hcube_core::topic::{Name, alias_of};
 
 use super::{about, show};
+use crate::transaction::report_waiting;
 
 /// What Kafka clients do not have in hcube.
 const ABSENT: &str = "it has no leases, retries or dead messages";
@@ -62,6 +63,9 @@ impl<'g> AnyGroup<'g> {
         let Self { client, topic, group, .. } = self;
         let found =
             self.run(client.describe_group(topic, group), client.describe_kafka_group(topic, group)).await?;
+        if !output.is_json() {
+            report_waiting(client, [*topic], output).await;
+        }
         print(&found, output)
     }
 

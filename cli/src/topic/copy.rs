@@ -14,7 +14,8 @@ use serde_json::json;
 
 use crate::args::topic::CopyArgs;
 use crate::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
-use crate::transfer::snapshot::{self, SnapshotReader};
+use crate::transfer::snapshot;
+use crate::transfer::source::SourceTopic;
 use crate::transfer::time_order::TimeOrderedReader;
 use crate::transfer::writer::TopicWriter;
 use crate::transfer::{compaction, new_topic};
@@ -24,23 +25,28 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     let CopyArgs { topic: from, to, append, no_groups } = args;
     anyhow::ensure!(from != to, "the two topics must be different");
     let client = connection.client()?;
-    let (mut groups, mut kafka_groups) = (Vec::new(), Vec::new());
-    if !no_groups {
-        groups = client.groups(from).await?;
-        kafka_groups = KafkaGroups::read(&client, Some(from)).await?.take(from);
+    let source = SourceTopic::take_all(&client, std::slice::from_ref(from), |_| true).await?.remove(0);
+    if source.has_open_transactions() {
+        output.info(format_args!(
+            "{from} has open transactions; what they commit from now on is not part of the copy"
+        ));
     }
-    let source = snapshot::details(&client, from).await?;
-    snapshot::report_withheld(&client, &[&source], output).await;
     // The target is only created if the source can be read.
     let client = connection.patient_client()?;
-    let mut reader = SnapshotReader::new(&client, &source);
+    let mut reader = source.reader(&client);
+    let SourceTopic { details: source, mut groups, mut kafka_groups, .. } = source;
+    if *no_groups {
+        groups.clear();
+        kafka_groups.clear();
+    }
     let messages = TimeOrderedReader::open(&mut reader).await?;
     let (details, is_new) = open_target(&client, &source, to, output).await?;
     let target = &details.topic;
     let mut positions = Positions::new(&groups, &kafka_groups);
-    let stored = details.messages();
-    if stored != Some(0) && !append {
-        let stored = stored.map_or_else(|| "messages".to_owned(), message_count);
+    if !details.is_empty() && !append {
+        let stored = details
+            .messages()
+            .map_or_else(|| "messages".to_owned(), |count| message_count(count + details.open_messages()));
         bail!(
             "{to} has {stored} already, and a second copy would store its messages twice; to do that, use --append, or \
              delete the topic first with `hcube topic delete {to}`"
@@ -49,6 +55,15 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     // Another limit than that of the source is meant to be kept.
     let retention_bytes = source.topic.retention.bytes.filter(|bytes| target.retention.bytes == Some(*bytes));
     let is_aligned = source.topic.partitions.len() == target.partitions.len();
+    let has_groups = !groups.is_empty() || !kafka_groups.is_empty();
+    let is_unused = !compaction::used_transactions(&details)
+        && target.partitions.iter().all(|partition| partition.high_watermark == Some(0));
+    if has_groups && !(is_aligned && is_unused) {
+        bail!(
+            "nothing was copied: the consumer groups of {from} cannot continue in {to}, which has other partitions or has had messages; \
+             to copy only the messages, add --no-groups"
+        );
+    }
     let bar = output.progress_bar(source.messages(), "messages");
     let copied = tokio::select! {
         copied = copy(&client, (messages, &mut positions), (&details, retention_bytes), is_aligned, (&bar, output)) => copied,
@@ -69,10 +84,7 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     if !reader.has_times {
         output.info("not kept, because the peers have an earlier version: the times and the settings of Kafka clients");
     }
-    // Open and aborted transactions use offsets beyond the high watermark.
-    let was_unused = !compaction::had_transactions(&details)
-        && target.partitions.iter().all(|partition| partition.high_watermark == Some(0));
-    if is_aligned && was_unused {
+    if has_groups {
         let target = GroupTarget { client: &client, topic: target, source: &positions, output };
         for group in &groups {
             target.store(group).await?;
@@ -81,16 +93,12 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         let existing = KafkaGroups::read(&client, Some(to)).await?.take(to);
         let running = target.store_kafka(&kafka_groups, &existing).await?;
         if !running.is_empty() {
-            output.info(format_args!(
-                "not kept: the positions of Kafka groups whose consumers are running: {}; to keep them, stop the consumers before \
-                 you copy",
+            bail!(
+                "all messages are copied, but not the positions of Kafka groups whose consumers are running: {}; to keep them, stop the \
+                 consumers, delete {to}, and copy again",
                 some_names(&running)
-            ));
+            );
         }
-    } else if !groups.is_empty() || !kafka_groups.is_empty() {
-        output.info(format_args!(
-            "not kept: the consumer groups, because {to} has other partitions, or had messages before"
-        ));
     }
     output.info(format_args!("{} copied from {from} to {to}", message_count(count)));
     if output.is_json() { output.json(&json!({ "from": from, "to": to, "messages": count })) } else { Ok(()) }

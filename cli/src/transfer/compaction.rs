@@ -25,6 +25,12 @@ pub fn had_transactions(details: &TopicDetails) -> bool {
             .is_some_and(|it| it.mode == CompactionMode::Never || !it.partitions.is_empty())
 }
 
+/// Whether markers, or open or aborted messages, may have used offsets of a topic.
+pub fn used_transactions(details: &TopicDetails) -> bool {
+    let has_hidden = |partition| details.ends(partition).is_none_or(|(visible, stored)| stored.0 > visible.0);
+    had_transactions(details) || details.topic.partitions.iter().any(|it| has_hidden(it.partition))
+}
+
 /// Whether some offsets may have no message.
 pub fn may_have_holes(details: &TopicDetails) -> bool {
     was_compacted(details) || had_transactions(details)

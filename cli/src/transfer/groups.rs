@@ -25,7 +25,6 @@ pub struct KafkaGroups {
 }
 
 impl KafkaGroups {
-    /// Call it before the topics are described, so that no position is after their end.
     pub async fn read(client: &Client, topic: Option<&Name>) -> Result<Self, Error> {
         match client.kafka_commits(topic).await {
             Err(error) if error.code() == Some(Code::NotFound) => {}

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
 use hcube_api::cursor::Cursor;
+use hcube_api::cut::PartitionCut;
 use hcube_api::headers::HighWatermarks;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::TopicDetails;
-use hcube_cli_common::output::Output;
 use hcube_client::{Client, Name};
 use hcube_core::meta::TypedSettings;
 use hcube_input::ExactMessage;
@@ -44,25 +44,6 @@ pub async fn details(client: &Client, topic: &Name) -> anyhow::Result<TopicDetai
     }
 }
 
-/// Warns if open transactions keep messages of these topics from a copy. Call it after their details were read.
-pub async fn report_withheld(client: &Client, topics: &[&TopicDetails], output: &Output) {
-    let topics: Vec<&Name> = topics
-        .iter()
-        .filter(|details| was_compacted(details) || had_transactions(details))
-        .map(|details| &details.topic.name)
-        .collect();
-    if topics.is_empty() {
-        return;
-    }
-    let open = client.transactions().await.map(|list| list.transactions).unwrap_or_default();
-    let is_held = |name: &&Name| open.iter().flat_map(|open| &open.topics).any(|held| held.topic == **name);
-    for name in topics.into_iter().filter(is_held) {
-        output.info(format_args!(
-            "not kept: the messages of {name} that wait behind an open transaction; see `hcube transaction list`"
-        ));
-    }
-}
-
 /// Messages were deleted before they were read.
 #[derive(Debug, thiserror::Error)]
 pub enum Overtaken {
@@ -74,6 +55,11 @@ pub enum Overtaken {
     Tombstones,
     #[error("the compaction of the topic began while it was read; run the command again")]
     Compaction,
+    #[error(
+        "the compaction has replaced messages before they were read, so transactions would be incomplete; set min.compaction.lag.ms of \
+         the topic to more than this command takes"
+    )]
+    Cut,
 }
 
 /// Reads the messages that a topic had when it was described. Of a compacted one, it also reads those that have replaced one of them.
@@ -83,6 +69,8 @@ pub struct SnapshotReader {
     has_append_times: bool,
     /// Whether the topic has holes without a compaction. No later message replaces those.
     had_transactions: bool,
+    /// Empty without transactions. With them, no later message is read, because it would be part of a transaction only.
+    cut: Vec<PartitionCut>,
     from: Start,
     partitions: Vec<PartitionReader>,
     /// False if a peer is too old to send the times of Kafka producers.
@@ -122,10 +110,23 @@ impl SnapshotReader {
             topic: details.topic.name.clone(),
             has_append_times: TypedSettings::of(&details.settings).has_append_times,
             had_transactions: had_transactions(details),
+            cut: Vec::new(),
             from: Start::Earliest,
             partitions: partitions.collect(),
             has_times: true,
         }
+    }
+
+    /// Ends at a cut, unless it is empty.
+    pub fn until(mut self, cut: &[PartitionCut]) -> Self {
+        for at in self.partitions.iter_mut().filter(|_| !cut.is_empty()) {
+            at.end = cut.get(usize::from(at.read.partition)).map_or(0, |cut| cut.end.0);
+            at.read.first_offset = at.end;
+        }
+        if cut.iter().any(|partition| partition.open.is_some()) {
+            self.cut = cut.to_vec();
+        }
+        self
     }
 
     /// Returns the next messages, or none at the end.
@@ -188,10 +189,19 @@ impl SnapshotReader {
         if self.had_transactions && was_compacted(&self.client.topic_details(&self.topic).await?) {
             return Err(Overtaken::Compaction.into());
         }
-        if self.partitions.iter().all(|at| at.first_hole.is_none()) {
+        if self
+            .partitions
+            .iter()
+            .all(|at| at.first_hole.is_none() && (self.cut.is_empty() || at.horizon.is_none()))
+        {
             return Ok(());
         }
         let now = details(&self.client, &self.topic).await?;
+        let mut compacted =
+            now.compaction.iter().flat_map(|it| it.partitions.iter().flatten()).zip(&self.cut);
+        if compacted.any(|(now, cut)| now.compacting > cut.first_outside()) {
+            return Err(Overtaken::Cut.into());
+        }
         let is_passed = |at: &PartitionReader| {
             at.first_hole.is_some_and(|hole| horizon(&now, at.read.partition).unwrap_or(0) > hole)
         };
@@ -213,7 +223,12 @@ impl SnapshotReader {
             ..PullQuery::default()
         };
         loop {
-            match self.client.pull_batches(&self.topic, &query, self.has_times).await {
+            let pulled = if self.cut.is_empty() {
+                self.client.pull_batches(&self.topic, &query, self.has_times).await
+            } else {
+                self.client.pull_behind_open(&self.topic, &query).await
+            };
+            match pulled {
                 Err(error) if self.has_times && error.code() == Some(Code::InvalidArgument) => {
                     self.has_times = false
                 }
@@ -236,22 +251,26 @@ impl SnapshotReader {
         let Some(at) = self.partitions.get_mut(usize::from(partition)).filter(|at| !at.is_finished()) else {
             return Ok(());
         };
+        let cut = self.cut.get(usize::from(partition));
         let follows_hole = base_offset > at.next && (at.read.messages > 0 || at.horizon.is_some());
-        if (follows_hole || frame.batch.is_sparse()) && !self.had_transactions {
+        if (follows_hole || frame.batch.is_sparse()) && !self.had_transactions && cut.is_none() {
             if at.horizon.is_none() {
                 return Err(Overtaken::Compaction.into());
             }
             // The messages that have replaced the missing ones are stored before this offset.
             at.end = at.end.max(high_watermark);
         }
-        if base_offset >= at.end {
+        if base_offset >= at.end && cut.is_none() {
             return Err(Overtaken::Retention.into());
         }
         let records = frame.batch.exact_records(leader_ms, self.has_append_times);
         let records = records
             .with_context(|| format!("cannot decode offset {base_offset} of partition {partition}"))?;
         let wanted = at.next..at.end;
-        for (offset, record) in frame.offsets().zip(records).filter(|(offset, _)| wanted.contains(offset)) {
+        let is_wanted = |offset| {
+            wanted.contains(&offset) && cut.is_none_or(|cut| cut.contains(frame.batch.producer().id, offset))
+        };
+        for (offset, record) in frame.offsets().zip(records).filter(|(offset, _)| is_wanted(*offset)) {
             at.skip_to(offset);
             at.next += 1;
             at.read.first_offset = if at.read.messages == 0 { offset } else { at.read.first_offset };

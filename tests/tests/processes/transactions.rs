@@ -1,7 +1,9 @@
 //! Transactions on hypercubes of local peers, with the command and with kcat.
 
+use std::collections::BTreeSet;
 use std::io::{Seek as _, Write as _};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use hcube_tests::program::run;
 use hcube_tests::{CommandOutput, LocalCluster, eventually, seconds};
@@ -131,7 +133,7 @@ fn readers_groups_and_backups_see_the_committed_messages_of_kcat() {
     assert_eq!(hcube(&cluster, "consume t").ok(), "1\n2\n", "later messages wait too");
     the_open_transaction_is_shown(&cluster, "second");
     let _ = hcube(&cluster, "topic copy t early").ok();
-    expect_values(&cluster, "early", &["1", "2"]);
+    expect_values(&cluster, "early", &["1", "2", "3"]);
 
     // The next producer with this id aborts the transaction.
     drop(open);
@@ -159,6 +161,71 @@ fn readers_groups_and_backups_see_the_committed_messages_of_kcat() {
         expect_values(&cluster, topic, &all);
         assert_eq!(cluster.describe(0, topic)["compaction"], Value::Null);
         the_group_continues(&cluster, topic);
+    }
+}
+
+#[test]
+fn messages_behind_an_open_transaction_are_lag_and_can_be_purged() {
+    let cluster = LocalCluster::up(1);
+    for line in ["topic create t", "group create t own", "publish t --atomic 1 2", "subscribe t --group own"]
+    {
+        let _ = hcube(&cluster, line).ok();
+    }
+    let group = || hcube(&cluster, "group show t own -o json").json();
+    let cursor = hcube(&cluster, "pull t").stderr.split_whitespace().last().unwrap().to_owned();
+    let _ = hcube(&cluster, "topic purge t").ok();
+    assert_eq!(json!([group()["lag"], group()["lag_seconds"], group()["expired"]]), json!([0, 0, 0]));
+    let continued = hcube(&cluster, &format!("pull t --from {cursor}")).expect_code(0);
+    assert_eq!(continued.stderr.lines().count(), 1, "a deleted marker is no loss: {continued}");
+
+    let _open = OpenTransaction::begin(&cluster, "stuck");
+    let _ = hcube(&cluster, "publish t 3 4 5").ok();
+    eventually("the lag has the open and the waiting messages", seconds(20), || {
+        let counts = &cluster.describe(0, "t")["compaction"]["partitions"][0];
+        (counts["waiting"] == 3 && group()["lag"] == 3 + counts["open"].as_u64()?).then_some(())
+    });
+    eventually("a pull names the transaction", seconds(20), || {
+        hcube(&cluster, "pull t").stderr.contains("stuck").then_some(())
+    });
+    for line in ["topic purge t", "publish t 6", "transaction abort stuck"] {
+        let _ = hcube(&cluster, line).ok();
+    }
+    expect_values(&cluster, "t", &["6"]);
+    let _ = hcube(&cluster, "transaction abort stuck").expect_code(3);
+}
+
+#[test]
+fn backups_have_whole_transactions_while_publishers_run() {
+    let cluster = &LocalCluster::up(3);
+    for topic in ["a", "t"] {
+        let _ = hcube(cluster, &format!("topic create {topic} --partitions 4")).ok();
+    }
+    let _open = OpenTransaction::begin(cluster, "stuck");
+    let commit = |value: String| {
+        publish(cluster, "", &["a", "t"].map(|topic| json!({"topic": topic, "key": value, "value": value})))
+            .ok()
+    };
+    let _ = commit("first".to_owned());
+    let dir = tempfile::tempdir().unwrap();
+    let backups = [0, 1, 2].map(|number| (number, dir.path().join(number.to_string()).display().to_string()));
+    let is_done = &AtomicBool::new(false);
+    let results = std::thread::scope(|scope| {
+        for publisher in 0..3 {
+            let numbers = (0..1_000).take_while(|_| !is_done.load(Ordering::Relaxed));
+            scope.spawn(move || numbers.for_each(|number| _ = commit(format!("{publisher}-{number}"))));
+        }
+        let results = backups.each_ref().map(|(_, path)| cluster.hcube(&["backup", path]));
+        is_done.store(true, Ordering::Relaxed);
+        results
+    });
+    for ((number, path), result) in backups.into_iter().zip(results) {
+        let _ = result.ok();
+        let [a, t] = ["a", "t"].map(|topic| {
+            let name = format!("{topic}{number}");
+            let _ = cluster.hcube(&["restore", &path, "--topics", topic, "--as", &name]).ok();
+            hcube(cluster, &format!("pull {name}")).ok().lines().map(str::to_owned).collect::<BTreeSet<_>>()
+        });
+        assert!(a == t && a.contains("first"), "{a:?} and {t:?}");
     }
 }
 
