@@ -24,14 +24,16 @@ const VALUE_CHARS: usize = 40;
 pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> anyhow::Result<()> {
     match command {
         GroupCommand::List { topic } | GroupCommand::Lag(LagArgs { topic, group: None }) => {
-            output.document(&search::list(client, topic.as_ref(), output).await?, list)
+            let found = search::list(client, topic.as_ref()).await?;
+            output.document(&found, list)?;
+            found.check_complete()
         }
         GroupCommand::Lag(LagArgs { topic, group: Some(group) }) => {
-            let topic = search::topic_of(client, topic, &group, output).await?;
+            let topic = search::topic_of(client, topic, &group).await?;
             AnyGroup::new(client, &topic, &group, false).show(output).await
         }
         GroupCommand::Show { group: SoughtGroup { topic, group }, kafka } => {
-            let topic = search::topic_of(client, topic, &group, output).await?;
+            let topic = search::topic_of(client, topic, &group).await?;
             AnyGroup::new(client, &topic, &group, kafka).show(output).await
         }
         GroupCommand::Create { group: GroupName { topic, group }, settings } => {
@@ -58,7 +60,7 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }
         }
         GroupCommand::Dead { group: SoughtGroup { topic, group } } => {
-            let topic = search::topic_of(client, topic, &group, output).await?;
+            let topic = search::topic_of(client, topic, &group).await?;
             let group = alias_of(&group);
             let dead = client.dead_messages(&topic, &group).await;
             let dead = own_only(client, (&topic, &group), dead).await?;
@@ -193,7 +195,7 @@ pub mod tests {
         let behind = GroupLag { lag: 1_200, lag_seconds: 90, in_flight: 7, ..GroupLag::default() };
         let groups = vec![group(behind), group(GroupLag::default())];
         let kafka_groups = vec![kafka::tests::group(7, 90, 2)];
-        let text = list(&AllGroups { groups, kafka_groups }).render(false);
+        let text = list(&AllGroups { groups, kafka_groups, silent: Vec::new() }).render(false);
         let rows: Vec<Vec<&str>> =
             text.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[0], ["orders", "billing", "1,200", "90s", "7", "0", "0", "0", "hcube"]);

@@ -16,8 +16,8 @@ use hcube_core::topic::alias_of;
 use serde::Serialize;
 use tokio::time::timeout;
 
-/// How long the list waits for the groups of Kafka clients.
-const KAFKA_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the list waits for the groups of a topic.
+const TIMEOUT: Duration = Duration::from_secs(15);
 const CONCURRENCY: usize = 16;
 /// Topics that an error names.
 const NAMED_MAX: usize = 10;
@@ -28,13 +28,29 @@ pub struct AllGroups {
     pub groups: Vec<GroupDescription>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kafka_groups: Vec<KafkaGroupDescription>,
+    /// The coordinators and topics that did not respond, in words.
+    #[serde(skip)]
+    pub silent: Vec<String>,
+}
+
+impl AllGroups {
+    pub fn check_complete(&self) -> anyhow::Result<()> {
+        let (named, others) = self.silent.split_at(self.silent.len().min(NAMED_MAX));
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        anyhow::ensure!(
+            named.is_empty(),
+            "groups may be missing: no response from {}{more}; look for a cause with `hcube doctor`",
+            named.join(", ")
+        );
+        Ok(())
+    }
 }
 
 /// The groups of all topics or of one. If there is no such topic, the groups with this name.
-pub async fn list(client: &Client, name: Option<&Name>, output: &Output) -> Result<AllGroups, Error> {
-    match (of_topics(client, name, output).await, name) {
+pub async fn list(client: &Client, name: Option<&Name>) -> Result<AllGroups, Error> {
+    match (of_topics(client, name).await, name) {
         (Err(error), Some(name)) if error.code() == Some(Code::UnknownTopic) => {
-            let found = named(client, name, output).await.ok();
+            let found = named(client, name).await.ok();
             found.filter(|found| !found.groups.is_empty() || !found.kafka_groups.is_empty()).ok_or(error)
         }
         (result, _) => result,
@@ -42,16 +58,18 @@ pub async fn list(client: &Client, name: Option<&Name>, output: &Output) -> Resu
 }
 
 /// Returns `topic`, or otherwise the only topic that has this group.
-pub async fn topic_of(
-    client: &Client,
-    topic: Option<Name>,
-    group: &str,
-    output: &Output,
-) -> anyhow::Result<Name> {
+pub async fn topic_of(client: &Client, topic: Option<Name>, group: &str) -> anyhow::Result<Name> {
     if let Some(topic) = topic {
         return Ok(topic);
     }
-    let AllGroups { groups, kafka_groups } = named(client, &alias_of(group), output).await?;
+    let found = named(client, &alias_of(group)).await?;
+    if found.groups.is_empty() && found.kafka_groups.is_empty() {
+        found.check_complete()?;
+    }
+    only_topic(found, group)
+}
+
+fn only_topic(AllGroups { groups, kafka_groups, .. }: AllGroups, group: &str) -> anyhow::Result<Name> {
     let topics = groups.into_iter().map(|group| group.topic);
     let topics: BTreeSet<Name> = topics.chain(kafka_groups.into_iter().map(|group| group.topic)).collect();
     let Some(first) = topics.first() else {
@@ -79,20 +97,21 @@ pub async fn topic_to_change(
     if let Some(topic) = topic {
         return Ok(topic);
     }
-    client.kafka_groups(None).await.context("cannot search all groups; write the topic before the group")?;
-    let topic = topic_of(client, None, group, output).await?;
+    let found = named(client, &alias_of(group)).await?;
+    found.check_complete().context("write the topic before the group")?;
+    let topic = only_topic(found, group)?;
     output.info(format_args!("{group} is a group of topic {topic}"));
     Ok(topic)
 }
 
-async fn named(client: &Client, name: &Name, output: &Output) -> Result<AllGroups, Error> {
-    let mut all = of_topics(client, None, output).await?;
+async fn named(client: &Client, name: &Name) -> Result<AllGroups, Error> {
+    let mut all = of_topics(client, None).await?;
     all.groups.retain(|group| group.group == *name);
     all.kafka_groups.retain(|group| group.group == *name);
     Ok(all)
 }
 
-async fn of_topics(client: &Client, topic: Option<&Name>, output: &Output) -> Result<AllGroups, Error> {
+async fn of_topics(client: &Client, topic: Option<&Name>) -> Result<AllGroups, Error> {
     let topics = match topic {
         Some(topic) => vec![topic.clone()],
         None => {
@@ -100,30 +119,29 @@ async fn of_topics(client: &Client, topic: Option<&Name>, output: &Output) -> Re
             topics.filter(|topic| topic.groups > 0).map(|topic| topic.name).collect()
         }
     };
-    let of_topic = async |one| match client.groups(one).await {
+    let of_topic = async |one| match timeout(TIMEOUT, client.groups(one)).await {
         // The client may only publish to a listed topic, or it has just been deleted.
-        Err(error)
+        Ok(Err(error))
             if topic.is_none() && matches!(error.code(), Some(Code::Forbidden | Code::UnknownTopic)) =>
         {
-            Ok(Vec::new())
+            Ok(Some(Vec::new()))
         }
-        groups => groups,
+        Ok(Err(error)) if matches!(error.code(), Some(Code::NoLeader | Code::Timeout)) => Ok(None),
+        Ok(groups) => groups.map(Some),
+        Err(_) => Ok(None),
     };
-    let groups = stream::iter(&topics).map(of_topic).buffered(CONCURRENCY).try_concat().await?;
-    // Those of Kafka clients need a leader for each of their coordinators.
-    let kafka_groups = match timeout(KAFKA_TIMEOUT, client.kafka_groups(topic)).await {
-        Ok(Ok(kafka_groups)) => kafka_groups,
-        Ok(Err(error)) => {
-            output.info(format_args!("without the groups of Kafka clients: {error}"));
-            Vec::new()
-        }
-        Err(_) => {
-            output.info(format_args!(
-                "without the groups of Kafka clients: no response within {} s; look for a cause with `hcube doctor`",
-                KAFKA_TIMEOUT.as_secs()
-            ));
-            Vec::new()
-        }
-    };
-    Ok(AllGroups { groups, kafka_groups })
+    let own = stream::iter(&topics).map(of_topic).buffered(CONCURRENCY).try_collect::<Vec<_>>();
+    let (own, kafka) = tokio::try_join!(own, client.available_kafka_groups(topic))?;
+    let silent =
+        topics.iter().zip(&own).filter(|(_, groups)| groups.is_none()).map(|(topic, _)| topic.to_string());
+    let silent: BTreeSet<String> = silent.chain(kafka.silent_topics).collect();
+    let coordinators =
+        (!kafka.silent_coordinators.is_empty()).then(|| "some coordinators of Kafka's groups".to_owned());
+    let silent =
+        coordinators.into_iter().chain(silent.iter().map(|topic| format!("topic {topic}"))).collect();
+    Ok(AllGroups {
+        groups: own.into_iter().flatten().flatten().collect(),
+        kafka_groups: kafka.groups,
+        silent,
+    })
 }

@@ -126,12 +126,18 @@ pub struct KafkaGroupPartition {
 pub struct KafkaGroupList {
     /// The groups, sorted by topic and name.
     pub groups: Vec<KafkaGroupDescription>,
+    /// With `partial`: the partitions of `hcube.kafka-groups` that did not respond. Their groups are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_coordinators: Vec<u16>,
+    /// With `partial`: the topics of which a partition did not respond. Their groups are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_topics: Vec<String>,
 }
 
 impl From<Vec<KafkaGroupDescription>> for KafkaGroupList {
     fn from(mut groups: Vec<KafkaGroupDescription>) -> Self {
         groups.sort_by(|one, other| (&one.topic, &one.group).cmp(&(&other.topic, &other.group)));
-        Self { groups }
+        Self { groups, ..Self::default() }
     }
 }
 
@@ -167,7 +173,28 @@ pub struct KafkaCommitList {
     pub topics: BTreeMap<Name, Vec<KafkaGroupCommits>>,
 }
 
-/// Parses the query of `GET /v1/kafka-groups` and `GET /v1/kafka-commits`: the topic, or none for all.
+/// Parses the query of `GET /v1/kafka-groups`: the topic or none for all, and whether a partial list is accepted.
+///
+/// # Errors
+/// `invalid-argument`, `invalid-name`.
+pub fn list_query(query: &str) -> Result<(Option<Name>, bool), Problem> {
+    let mut topic = None;
+    let mut is_partial = false;
+    for (name, value) in pairs(query)? {
+        match name.as_str() {
+            "topic" => topic = Some(value.parse()?),
+            "partial" => {
+                is_partial = value
+                    .parse()
+                    .map_err(|_| Problem::invalid(format!("partial: {value:?} is not true or false")))?
+            }
+            _ => return Err(unknown_parameter(&name)),
+        }
+    }
+    Ok((topic, is_partial))
+}
+
+/// Parses the query of `GET /v1/kafka-commits`: the topic, or none for all.
 ///
 /// # Errors
 /// `invalid-argument`, `invalid-name`.

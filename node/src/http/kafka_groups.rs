@@ -1,6 +1,6 @@
 //! Endpoints for the consumer groups of Kafka clients.
 
-use hcube_api::kafka_groups::{KafkaGroupList, topic_query};
+use hcube_api::kafka_groups::{list_query, topic_query};
 use hcube_api::openapi::OperationId;
 use hcube_api::{Problem, json};
 use hcube_core::topic::Name;
@@ -10,14 +10,27 @@ use super::body::{RequestBody, Response};
 use super::context::RequestContext;
 use super::error::ServeError;
 use super::response;
+use crate::service::broker::BrokerClient;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::kafka_commits;
-use crate::service::kafka_lag::{GroupInTopic, describe_all};
+use crate::service::kafka_lag::{GroupInTopic, describe_all, describe_available};
+
+/// How long a partial list waits for a leader, in milliseconds.
+const PARTIAL_TIMEOUT_MS: u32 = 2_000;
 
 /// `GET /v1/kafka-groups`
 pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Problem> {
-    let groups = describe_all(&context.broker, selected_topic(context).await?.as_ref(), false).await?;
-    Ok(context.with_own_path(response::json(StatusCode::OK, &KafkaGroupList::from(groups))))
+    let (topic, is_partial) = list_query(context.parts.uri.query().unwrap_or_default())?;
+    if let Some(topic) = &topic {
+        context.broker.topic(topic, SUBSCRIBE).await?;
+    }
+    let list = if is_partial {
+        let broker = BrokerClient { timeout_ms: PARTIAL_TIMEOUT_MS, ..context.broker.clone() };
+        describe_available(&broker, topic.as_ref()).await
+    } else {
+        describe_all(&context.broker, topic.as_ref(), false).await?.into()
+    };
+    Ok(context.with_own_path(response::json(StatusCode::OK, &list)))
 }
 
 /// `GET /v1/kafka-commits`

@@ -1,6 +1,7 @@
 //! Sends requests for the consumer groups of Kafka clients to their coordinators, along the links.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -158,6 +159,19 @@ impl BrokerClient {
         is_local: bool,
         has_partitions: bool,
     ) -> Result<Vec<(String, GroupView)>, CoordinatorError> {
+        self.list_kafka_groups_in(0..KAFKA_GROUPS_PARTITIONS, is_local, has_partitions).await
+    }
+
+    /// Like [`Self::list_kafka_groups`], for some partitions of the groups' topic.
+    ///
+    /// # Errors
+    /// Those of [`Self::coordinate`].
+    pub async fn list_kafka_groups_in(
+        &self,
+        partitions: Range<u16>,
+        is_local: bool,
+        has_partitions: bool,
+    ) -> Result<Vec<(String, GroupView)>, CoordinatorError> {
         let view = self.view();
         // Without the topic, no Kafka client has used a group yet.
         let (Some(topic), Ok(scope)) =
@@ -172,7 +186,7 @@ impl BrokerClient {
             let status = view.status.shards.get(&slot_of(&topic.name, partition, view.meta.slots).into());
             status.is_some_and(|status| status.leader == Some(view.status.node))
         };
-        let partitions = (0..topic.partitions).filter(|partition| !is_local || leads(*partition));
+        let partitions = partitions.filter(|partition| !is_local || leads(*partition));
         let lists = try_join_all(partitions.map(|partition| self.coordinate_in(partition, &call))).await?;
         let groups = lists.into_iter().flat_map(|(response, _)| response.into_groups());
         Ok(groups

@@ -1,12 +1,13 @@
 //! How far the consumer groups of Kafka clients are behind in the topics that they read, and changes of their positions.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use hcube_api::groups::ResetGroup;
-use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupMember, KafkaGroupPartition};
+use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupList, KafkaGroupMember, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
 use hcube_broker::transaction::Isolation;
@@ -14,7 +15,7 @@ use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView}
 use hcube_coordinator::topics::named;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::{Meta, Topic};
-use hcube_core::topic::{Name, alias_of, is_alias, kafka_groups_topic};
+use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, alias_of, is_alias, kafka_groups_topic, slot_of};
 use tokio::time::{Instant, sleep};
 
 use super::Service;
@@ -56,7 +57,35 @@ pub(crate) async fn describe_all(
     topic: Option<&Name>,
     is_local: bool,
 ) -> Result<Vec<KafkaGroupDescription>, Problem> {
-    let groups = broker.list_kafka_groups(is_local, true).await?;
+    let found = readable(broker, &broker.list_kafka_groups(is_local, true).await?, topic);
+    let lags = Lags::measure(broker, &found).await?;
+    Ok(found.into_iter().filter_map(|found| found.with_lags(&lags)).collect())
+}
+
+/// Like [`describe_all`], but names the coordinators and topics that do not respond.
+pub(crate) async fn describe_available(broker: &BrokerClient, topic: Option<&Name>) -> KafkaGroupList {
+    let lists = (0..KAFKA_GROUPS_PARTITIONS).map(|at| broker.list_kafka_groups_in(at..at + 1, false, true));
+    let mut found = Vec::new();
+    let mut silent_coordinators = Vec::new();
+    for (list, partition) in join_all(lists).await.into_iter().zip(0..) {
+        match list {
+            Ok(groups) => found.extend(readable(broker, &groups, topic)),
+            Err(_) => silent_coordinators.push(partition),
+        }
+    }
+    let (lags, failed) = Lags::measure_available(broker, &found).await;
+    let groups: Vec<_> = found.into_iter().filter_map(|found| found.with_lags(&lags)).collect();
+    let mut list = KafkaGroupList::from(groups);
+    list.silent_coordinators = silent_coordinators;
+    list.silent_topics = failed.keys().map(Name::to_string).collect();
+    list
+}
+
+fn readable(
+    broker: &BrokerClient,
+    groups: &[(String, GroupView)],
+    topic: Option<&Name>,
+) -> Vec<GroupInTopic> {
     let meta = broker.handle.meta();
     let mut found: Vec<_> = groups.iter().flat_map(|(name, group)| in_topics(&meta, name, group)).collect();
     found.retain(|found| {
@@ -64,31 +93,48 @@ pub(crate) async fn describe_all(
         topic.is_none_or(|topic| name == topic)
             && broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).is_ok()
     });
-    let lags = Lags::measure(broker, &found).await?;
-    Ok(found.into_iter().filter_map(|found| found.with_lags(&lags)).collect())
+    found
 }
 
 /// The lag at positions in partitions. Topics that were deleted a moment ago are missing.
 struct Lags(BTreeMap<(TopicId, u16, Option<u64>), KafkaGroupPartition>);
 
 impl Lags {
-    /// Reads once at each position, because most groups of a topic are at its end.
     async fn measure(broker: &BrokerClient, groups: &[GroupInTopic]) -> Result<Self, Problem> {
+        let (lags, failed) = Self::measure_available(broker, groups).await;
+        failed.into_values().next().map_or(Ok(lags), Err)
+    }
+
+    /// Reads once at each position, because most groups of a topic are at its end. Also returns the topics that have failed.
+    async fn measure_available(
+        broker: &BrokerClient,
+        groups: &[GroupInTopic],
+    ) -> (Self, BTreeMap<Name, Problem>) {
         let mut positions = BTreeMap::new();
         for GroupInTopic { topic, partitions, .. } in groups {
             positions.extend(
                 partitions.iter().zip(0..).map(|(at, partition)| ((topic.id, partition, at.position), topic)),
             );
         }
+        let slots = broker.handle.meta().slots;
+        // After a failure, the other reads of that slot do not wait for their own timeouts.
+        let failures = &vec![OnceLock::<Problem>::new(); slots.into()];
         let reads = positions.into_iter().map(|(key @ (_, partition, position), topic)| async move {
-            match lag_at(&TopicReader::at_leader(broker, topic), partition, position).await {
+            let failure = &failures[usize::from(slot_of(&topic.name, partition, slots).0)];
+            let lag = match failure.get() {
+                Some(problem) => Err(problem.clone()),
+                None => lag_at(&TopicReader::at_leader(broker, topic), partition, position).await,
+            };
+            match lag {
+                Ok(lag) => Ok(Some((key, lag))),
                 Err(problem) if problem.code == Code::UnknownTopic => Ok(None),
-                lag => lag.map(|lag| Some((key, lag))),
+                Err(problem) => Err((topic.name.clone(), failure.get_or_init(|| problem).clone())),
             }
         });
         let reads: Vec<_> = reads.collect();
-        let lags: Vec<_> = stream::iter(reads).buffer_unordered(CONCURRENCY).try_collect().await?;
-        Ok(Self(lags.into_iter().flatten().collect()))
+        let results: Vec<_> = stream::iter(reads).buffer_unordered(CONCURRENCY).collect().await;
+        let failed = results.iter().filter_map(|result| result.as_ref().err().cloned()).collect();
+        (Self(results.into_iter().flatten().flatten().collect()), failed)
     }
 }
 

@@ -23,6 +23,24 @@ impl Client {
         }
     }
 
+    /// Like [`Self::kafka_groups`], but succeeds while some coordinators or topics have no leader. The list names those.
+    ///
+    /// # Errors
+    /// `unknown-topic`; see [`Error`].
+    pub async fn available_kafka_groups(&self, topic: Option<&Name>) -> Result<KafkaGroupList, Error> {
+        let separator = if topic.is_some() { '&' } else { '?' };
+        match self
+            .execute(&ApiRequest::get(format!("{}{separator}partial=true", paths::kafka_groups(topic))))
+            .await
+        {
+            // Peers of earlier versions lack the parameter or the path.
+            Err(error) if matches!(error.code(), Some(Code::InvalidArgument | Code::NotFound)) => {
+                Ok(self.kafka_groups(topic).await?.into())
+            }
+            response => response?.json(),
+        }
+    }
+
     /// Returns the commits of Kafka clients with their texts, in a topic or in all.
     ///
     /// # Errors

@@ -29,7 +29,15 @@ pub(super) fn rows() -> Vec<Route> {
     };
     vec![
         Route {
-            parameters: vec![of_topic()],
+            parameters: vec![
+                of_topic(),
+                parameter(
+                    ParameterLocation::Query,
+                    "partial",
+                    of::<bool>(),
+                    "Leave out the groups whose coordinator or topic does not respond, instead of failing.",
+                ),
+            ],
             responses: vec![json_response(
                 200,
                 "The groups of all topics that the client may read, with their lag.",
