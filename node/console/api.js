@@ -1,5 +1,6 @@
 // Requests to the peer that serves this page.
 
+import { HEADER_ORDER } from "./headers.js";
 import { redraw } from "./redraw.js";
 
 const TOKEN = "hcube-token";
@@ -71,7 +72,7 @@ export async function request(path, options = {}) {
  * @returns {Promise<any>}
  */
 export async function get(path, signal) {
-  return (await request(path, { signal: signal && AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) })).json();
+  return (await request(path, { headers: { [HEADER_ORDER]: "true" }, signal: signal && AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) })).json();
 }
 
 /**

@@ -25,6 +25,13 @@ export const topics = new Poll(async (_, last) => {
   return topicRows(pages.flat(), last, performance.now());
 }, 2);
 
+/** The open transactions, oldest first. Each slot is asked, so only if a topic has had some. @type {Poll<import("./types.d.ts").Transaction[]>} */
+export const transactions = new Poll(async () => (hasTransactions() ? (await get("/v1/transactions")).transactions : []), 4);
+
+function hasTransactions() {
+  return [...(topics.value?.values() ?? [])].some(({ compaction }) => compaction?.partitions?.some((state) => state?.stored_end !== undefined));
+}
+
 /** The disks of the peers that respond. @type {Poll<import("./types.d.ts").Disk[]>} */
 export const disks = new Poll(async () => (await get("/v1/cluster/disks")).disks, 5);
 

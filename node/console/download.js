@@ -5,12 +5,14 @@ import { closeDialog, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { Filter } from "./filter.js";
 import { bytes, count, counted } from "./format.js";
-import { headersToJson, storedHeaders } from "./headers.js";
+import { messageLine, storedHeaders } from "./headers.js";
 import { History } from "./history.js";
+import { hiddenMessages } from "./holes.js";
 import { failure } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { fromStart, storedRanges } from "./selection.js";
 import { downNotice } from "./topic-heading.js";
+import { waitingNotice } from "./transactions.js";
 
 /** Messages that are read at a time. */
 const SCAN = 4000;
@@ -22,6 +24,8 @@ class Download {
   parts = [];
   found = 0;
   size = 0;
+  /** Messages behind open transactions. */
+  waiting = 0;
   /** @type {number[]} */
   down = [];
   /** @type {History | null} */
@@ -34,12 +38,14 @@ class Download {
   async run(selection) {
     const filter = new Filter(selection.filter);
     try {
-      const { ranges, down } = storedRanges(await get(topicPath(selection.topic)), selection);
+      const description = await get(topicPath(selection.topic));
+      const { ranges, down } = storedRanges(description, selection);
+      this.waiting = hiddenMessages("waiting", description.compaction, selection.partition);
       this.down = down;
       this.history = new History(selection.topic, await fromStart(ranges, selection), true);
       while (this.isRunning && !this.history.isComplete && this.size < FILE_BYTES_MAX) {
         const matching = (await this.history.next(SCAN)).filter(filter.matches);
-        const part = new Blob(matching.map((message) => `${JSON.stringify({ ...message, headers: headersToJson(storedHeaders(message)) })}\n`));
+        const part = new Blob(matching.map((message) => messageLine(message, storedHeaders(message))));
         this.parts.push(part);
         this.found += matching.length;
         this.size += part.size;
@@ -78,9 +84,10 @@ export function download(selection) {
     const isPart = !isRunning && (error !== null || !read?.isComplete);
     return [
       h("h2", {}, `Download messages of ${selection.topic}`),
-      h("p", { role: "status" }, read ? `${count(found)} found in ${count(read.scanned)} of ${read.isEstimate ? "about " : ""}${counted(read.total, "message")}, ${bytes(size)}` : "Reading ..."),
+      h("p", { role: "status" }, read ? `${count(found)} found in ${count(read.scanned)} of ${read.isEstimate ? "about " : ""}${counted(read.total + job.waiting, "message")}, ${bytes(size)}` : "Reading ..."),
       h("progress", { max: read?.total || 1, value: read?.scanned ?? 0, "aria-label": "Searched messages" }),
       downNotice(down, "Their messages are missing in the file."),
+      waitingNotice(selection, job.waiting, "The file ends before it."),
       error && failure(error),
       isPart && h("p", { class: "notice" }, "The search is not complete, so the file has only the oldest messages.", size >= FILE_BYTES_MAX && " For larger files, use hcube pull."),
       h("p", { class: "hint" }, "The file has one message a line, the oldest first. ", h("code", {}, "hcube publish TOPIC --file FILE"), " publishes them again."),

@@ -1,6 +1,6 @@
 // A message in the form for publishing. A stored message becomes a draft and a message again without a change.
 
-import { NULL_VALUE, formatHeaders, hasNullValue, headersToJson, ownHeaders, parseHeaders } from "./headers.js";
+import { NULL_VALUE, formatHeaders, hasNullValue, messageLine, ownHeaders, parseHeaders } from "./headers.js";
 
 /**
  * @typedef {object} Draft
@@ -41,15 +41,14 @@ export function encodeBase64(text) {
 }
 
 /**
- * The message for the API.
+ * The message as a line of NDJSON.
  * @param {Draft} draft
  */
 export function messageOf({ key, keyForm, keepsEmptyKey, value, valueForm, headers }) {
   const parsed = parseHeaders(headers);
   if (valueForm === "null" && !parsed.some(([name]) => name === NULL_VALUE)) parsed.push([NULL_VALUE, "true"]);
-  return {
+  return messageLine({
     ...((key !== "" || keepsEmptyKey) && (keyForm === "text" ? { key } : { key_base64: key.trim() })),
-    headers: headersToJson(parsed),
     ...(valueForm === "base64" ? { value_base64: value.replace(/\s/g, "") } : { value: valueForm === "null" ? "" : value }),
-  };
+  }, parsed);
 }

@@ -11,6 +11,8 @@ import { parseFilter } from "./filter-syntax.js";
 /** Messages in which a missing field is looked for at other depths. */
 const SUGGESTIONS_MAX = 100;
 
+const THOUSANDS = /^[+-]?[1-9]\d{0,2}(,\d{3})+(\.\d+)?$/;
+
 /** @type {Record<string, (order: number) => boolean>} */
 const ORDERS = { "<": (order) => order < 0, "<=": (order) => order <= 0, ">": (order) => order > 0, ">=": (order) => order >= 0 };
 /** The words for each sign, and for its negation. */
@@ -24,12 +26,16 @@ class Condition {
   tested = 0;
   /** A nested field that has the name. @type {string | undefined} */
   suggestion;
+  /** Whether a message had a number where the term has text. */
+  hasMetNumber = false;
 
   /** @param {Term} term */
   constructor(term) {
     const { value, isQuoted, sign } = term;
     this.term = term;
-    this.isNumeric = !isQuoted && isNumber(value);
+    /** The value without the commas of a number. */
+    this.number = THOUSANDS.test(value) ? value.replaceAll(",", "") : value.replace(/^([+-]?\d+),(\d+)$/, "$1.$2");
+    this.isNumeric = !isQuoted && isNumber(sign in ORDERS ? this.number : value);
     const parts = isQuoted ? [value] : value.split("*");
     this.exactParts = sign === ":" ? ["", ...parts, ""] : parts;
     this.parts = this.exactParts.map((part) => part.toLowerCase());
@@ -61,30 +67,40 @@ class Condition {
     const { sign, value } = this.term;
     const lower = text.toLowerCase();
     if (sign === ":") return fits(lower, this.parts);
+    this.hasMetNumber ||= !this.isNumeric && isNumber(text);
     if (sign === "=") {
       if (origin === "key") return fits(text, this.exactParts);
       // With a leading zero, digits are a code and no number.
       const areNumbers = this.isNumeric && isNumber(text) && ![text, value].some((one) => /^0\d/.test(one));
       return areNumbers ? compareNumbers(text, value) === 0 : fits(lower, this.parts);
     }
-    if (this.isNumeric) return isNumber(text) && ORDERS[sign](compareNumbers(text, value));
+    if (this.isNumeric) return isNumber(text) && ORDERS[sign](compareNumbers(text, this.number));
     const wanted = value.toLowerCase();
     return lower !== "null" && ORDERS[sign](lower === wanted ? 0 : lower < wanted ? -1 : 1);
+  }
+
+  /** Says if the term may mean something else than its author thinks. */
+  #syntaxWarning() {
+    const { name, sign, value, isQuoted } = this.term;
+    if (isQuoted) return "";
+    if ((name === null && value.startsWith("(")) || /^[^(]*\)$/.test(value)) return "Parentheses are searched as text, and do not group terms. For a (b OR c), write a b OR a c.";
+    if (this.isNumeric) return THOUSANDS.test(value) ? `${value} is read as ${this.number}. Write decimals with a point.` : "";
+    return this.hasMetNumber && (sign in ORDERS || this.number !== value) ? `“${value}” is no number such as 4.5, so ${name} is compared as text.` : "";
   }
 
   /** The term in words, with a warning if no message had its field. */
   explain() {
     const { name, sign, value, isNegated, isQuoted } = this.term;
     const isKey = name?.toLowerCase() === "key" && !this.origins.has("field");
-    const shown = this.isNumeric && sign !== ":" && !(isKey && sign === "=") ? value : `“${value}”`;
+    const shown = this.isNumeric && sign !== ":" && !(isKey && sign === "=") ? this.number : `“${value}”`;
     const wanted = !isQuoted && value.includes("*") && !(sign in ORDERS) ? `${shown} (* is any text)` : shown;
     const verb = VERBS[sign][Number(isNegated)];
-    if (name === null) return { text: `${verb} ${wanted}`, isMissing: false, warning: "" };
+    if (name === null) return { text: `${verb} ${wanted}`, isMissing: false, warning: this.#syntaxWarning() };
     const kinds = /** @type {const} */ (["field", "header", "text"]).filter((origin) => this.origins.has(origin));
     const subject = isKey ? "key" : `${kinds.join(" or ")} ${name}`.trim();
     const isMissing = this.tested > 0 && this.origins.size === 0;
     const lack = isKey ? "No searched message has a key." : `No searched message has a field or header “${name}”.`;
-    const warning = isMissing ? `${lack}${this.suggestion ? ` Try ${this.suggestion}.` : ""}` : "";
+    const warning = isMissing ? `${lack}${this.suggestion ? ` Try ${this.suggestion}.` : ""}` : this.#syntaxWarning();
     return { text: `${subject} ${verb} ${wanted}`, isMissing, warning };
   }
 }

@@ -2,16 +2,16 @@
 
 import { get, inParallel, topicPath } from "./api.js";
 import { compareNames } from "./compare.js";
-import { cluster, downPartitions, topics, userTopics } from "./data.js";
+import { cluster, downPartitions, topics, transactions, userTopics } from "./data.js";
 import { counted, duration, listed } from "./format.js";
 import { addSample } from "./lag.js";
 import { Poll } from "./poll.js";
-import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
 /** @typedef {Group & { samples: import("./lag.js").Sample[] }} SampledGroup */
 /** With `isKnown` false, the figures are old and must not be shown. @typedef {SampledGroup & { isKnown: boolean }} GroupRow */
 /** @typedef {{ groups: SampledGroup[], at: number, hasFailed: boolean }} TopicGroups */
+/** What did not respond. @typedef {{ coordinators: number[], topics: string[] }} KafkaGaps */
 
 /** Topics whose groups are read in one turn. */
 const TOPICS_PER_TURN = 100;
@@ -53,14 +53,26 @@ const own = new Poll(async (_, last) => {
   return read;
 }, 2);
 
-/** @type {Poll<SampledGroup[]>} */
+/** `missed` has the groups of earlier responses that an incomplete one lacks. @type {Poll<{ groups: SampledGroup[], missed: SampledGroup[], gaps: KafkaGaps }>} */
 const kafka = new Poll(async (_, last) => {
-  if (downPartitions(INTERNAL_TOPIC).length > 0) throw new Error("some of their coordinators are down");
-  return sampled((await get("/v1/kafka-groups")).groups.map(fromKafka), last ?? []);
+  // During an upgrade, a peer may not know the parameter.
+  const list = await get("/v1/kafka-groups?partial=true").catch((error) => (error.code === "invalid-argument" ? get("/v1/kafka-groups") : Promise.reject(error)));
+  const gaps = { coordinators: list.silent_coordinators ?? [], topics: list.silent_topics ?? [] };
+  const groups = sampled(list.groups.map(fromKafka), last?.groups ?? []);
+  const read = new Set(groups.map(keyOf));
+  const missed = [...(last?.groups ?? []), ...(last?.missed ?? [])].filter((group) => !read.has(keyOf(group)) && mayLack(gaps, group.topic));
+  return { groups, missed, gaps };
 }, 2);
 
+/** @param {KafkaGaps} gaps @param {string} topic */
+function mayLack(gaps, topic) {
+  return gaps.coordinators.length > 0 || gaps.topics.includes(topic);
+}
+
 topics.whenRead = () => {
-  if (!own.value) own.refresh();
+  if (own.value) return;
+  own.refresh();
+  transactions.refresh();
 };
 
 export const groupPolls = [own, kafka];
@@ -83,14 +95,15 @@ export function allGroups() {
   if (inputs.every((input, index) => input === cached.inputs[index])) return cached.rows;
   /** @param {SampledGroup[]} groups @param {boolean} isCurrent */
   const rows = (groups, isCurrent) => groups.map((group) => ({ ...group, isKnown: isCurrent && downPartitions(group.topic).length === 0 }));
-  const all = [...[...(own.value?.values() ?? [])].flatMap(({ groups, hasFailed }) => rows(groups, !hasFailed && !own.isStale)), ...rows(kafka.value ?? [], !kafka.isStale)];
+  const all = [...[...(own.value?.values() ?? [])].flatMap(({ groups, hasFailed }) => rows(groups, !hasFailed && !own.isStale)),
+    ...rows(kafka.value?.groups ?? [], !kafka.isStale), ...rows(kafka.value?.missed ?? [], false)];
   cached = { inputs, rows: all.sort((a, b) => compareNames(a.name ?? a.group, b.name ?? b.group)) };
   return cached.rows;
 }
 
-/** Whether the groups of Kafka clients are all known. */
-export function areKafkaGroupsKnown() {
-  return kafka.current !== undefined;
+/** Whether the groups of Kafka clients in a topic are all known. @param {string} topic */
+export function areKafkaGroupsKnown(topic) {
+  return kafka.current !== undefined && !mayLack(kafka.current.gaps, topic);
 }
 
 /**
@@ -100,11 +113,13 @@ export function areKafkaGroupsKnown() {
 export function groupGaps(topic) {
   const read = [...(own.value ?? [])].filter(([name]) => !topic || name === topic);
   const failed = read.filter(([name, { hasFailed }]) => hasFailed || downPartitions(name).length > 0).map(([name]) => name);
+  failed.push(...(kafka.current?.gaps.topics ?? []).filter((name) => (!topic || name === topic) && !failed.includes(name)));
   const unread = read.filter(([name, { at }]) => at === 0 && downPartitions(name).length === 0).length;
   const gaps = [];
   if (own.isStale || (topics.isStale && !own.value)) gaps.push(`The groups cannot be read: ${(own.error ?? topics.error)?.message ?? "there is no response"}.`);
   if (failed.length > 0) gaps.push(`The groups of ${listed(failed)} cannot be read.`);
   if (kafka.isStale) gaps.push(`The groups of Kafka clients cannot be read: ${kafka.error?.message ?? "there is no response"}.`);
+  if (kafka.current?.gaps.coordinators.length) gaps.push("Groups of Kafka clients may be missing, because some of their coordinators do not respond.");
   if (unread > 0) gaps.push(`The groups of ${counted(unread, "topic")} have not been read yet.`);
   return gaps;
 }

@@ -15,6 +15,7 @@ import { Poll } from "./poll.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 import { downNotice } from "./topic-heading.js";
+import { longWaiting, waitingNotice } from "./transactions.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
 /** @typedef {import("./types.d.ts").Delivery} Delivery */
@@ -131,14 +132,14 @@ function settingsText({ kind, order, lease_ms: lease = 0, attempts = 0 }) {
 /** @param {Details} read */
 function drawFigures({ group, samples, blockers }) {
   const { lag, without_commit: withoutCommit, dead: given } = group;
-  const { text, level } = catchUp(samples, { ...group, retrying: group.retrying || (group.kind === "kafka" ? 0 : blockers.length) });
+  const { text, level } = catchUp(samples, { ...group, retrying: group.retrying || (group.kind === "kafka" ? 0 : blockers.length) }, longWaiting(group.topic));
   /** @type {import("./parts.js").Figure[]} */
   const own = group.kind === "kafka" ? [["Members", counted(group.members ?? 0, "consumer")]]
     : [["Being processed", counted(group.in_flight, "message")], ["Wait for a retry", counted(group.retrying, "message")], ["Dead", counted(given, "message"), given > 0 ? "warning" : ""]];
   return figures([
     ["Behind", [counted(lag, "message"), !!withoutCommit && h("small", { class: "below" }, ` and ${count(withoutCommit)} without a commit`)]],
     ["Oldest waits", lag > 0 ? duration(group.lag_seconds) : "–"],
-    ["Caught up", text, level],
+    ["State", text, level],
     ...own,
   ]);
 }
@@ -170,13 +171,14 @@ export default {
       h("a", { class: "button", href: address(["topics", topic]) }, h("span", {}, `Messages of ${topic}`)),
       canMove && h("button", { type: "button", onclick: () => rewind(read.group, changed) }, "Rewind ..."));
     if (read) {
-      return h("div", { class: "sections" }, heading, drawFigures(read), blockerCard(read), deadCard(read.group), consumers(read),
+      return h("div", { class: "sections" }, heading, waitingNotice({ topic }, longWaiting(topic), "Consumers of committed messages continue when it ends."),
+        drawFigures(read), blockerCard(read), deadCard(read.group), consumers(read),
         h("section", {}, h("h2", {}, "Partitions"), partitionTable(read.group)),
         h("p", { class: "hint" }, settingsText(read.group)));
     }
     if (down.length === 0 && !details.isStale) return h("div", { class: "sections" }, heading, h("p", { class: "loading" }, "Reading the group ..."));
     return h("div", { class: "sections" }, heading,
       downNotice(down, "The position of the group cannot be read.") ?? notices([`The group cannot be read: ${details.error?.message ?? "there is no response"}.`]),
-      figures(["Behind", "Oldest waits", "Caught up"].map((title) => [title, unknown()])));
+      figures(["Behind", "Oldest waits", "State"].map((title) => [title, unknown()])));
   },
 };

@@ -8,6 +8,8 @@
 export const NULL_VALUE = "hcube-null-value";
 /** Added by the peer to the messages of Kafka producers. It is not stored. */
 const PRODUCER_TIME = "hcube-producer-time-ms";
+/** Also added by the peer: the names of all headers, if the object does not have their order. */
+export const HEADER_ORDER = "hcube-order-of-headers";
 const BASE64 = "base64:";
 
 /** @param {Message} message */
@@ -35,8 +37,19 @@ export function producerTime({ headers }) {
  * @returns {Header[]}
  */
 export function storedHeaders({ headers }) {
-  const stored = Object.entries(headers).filter(([name]) => name !== PRODUCER_TIME);
-  return stored.flatMap(([name, values]) => [values].flat().map((value) => /** @type {Header} */ ([name, value])));
+  const values = new Map(Object.entries(headers).map(([name, all]) => [name, [all].flat()]));
+  const names = parseOrder(values.get(HEADER_ORDER)?.at(-1)) ?? [...values].flatMap(([name, all]) => all.map(() => name));
+  for (const all of values.values()) all.reverse();
+  return names.filter((name) => name !== PRODUCER_TIME).map((name) => [name, values.get(name)?.pop() ?? ""]);
+}
+
+/** @param {HeaderValue} [value] @returns {string[] | null} */
+function parseOrder(value) {
+  try {
+    return typeof value === "string" ? JSON.parse(value).map(String) : null;
+  } catch {
+    return null;
+  }
 }
 
 /**
@@ -49,15 +62,19 @@ export function ownHeaders(message) {
 }
 
 /**
- * Headers in the form of the API.
+ * A line of NDJSON with the headers in their order. A name that returns after another one appears again, which a publish accepts.
+ * @param {object} fields the other fields, at least one
  * @param {Header[]} headers
- * @returns {Message["headers"]}
  */
-export function headersToJson(headers) {
-  /** @type {Map<string, HeaderValue[]>} */
-  const grouped = new Map(headers.map(([name]) => [name, []]));
-  for (const [name, value] of headers) grouped.get(name)?.push(value);
-  return Object.fromEntries([...grouped].map(([name, values]) => [name, values.length === 1 ? values[0] : values]));
+export function messageLine(fields, headers) {
+  /** @type {[string, HeaderValue[]][]} */
+  const runs = [];
+  for (const [name, value] of headers) {
+    if (runs.at(-1)?.[0] !== name) runs.push([name, []]);
+    runs[runs.length - 1][1].push(value);
+  }
+  const members = runs.map(([name, values]) => `${JSON.stringify(name)}:${JSON.stringify(values.length === 1 ? values[0] : values)}`);
+  return `${JSON.stringify({ ...fields, headers: undefined }).slice(0, -1)},"headers":{${members.join()}}}\n`;
 }
 
 /**

@@ -1,7 +1,7 @@
 // Finds problems in what the API returns, and says in one sentence whether the hypercube is well.
 
 import { count, counted, duration, listed, plural, shellWord } from "./format.js";
-import { groupAddress } from "./router.js";
+import { address, groupAddress } from "./router.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** @typedef {import("./types.d.ts").Cluster} Cluster */
@@ -22,6 +22,10 @@ import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /** A group without active consumers stands still if its oldest message is older, in seconds. */
 const STANDSTILL_SECONDS = 600;
+/** As in the alert HypercubeTransactionOpen, in milliseconds. */
+const TRANSACTION_MS_MAX = 300_000;
+/** The same for a transaction behind which messages wait. */
+const BLOCKING_MS_MAX = 30_000;
 /** As in the alert HypercubeClockOff, in seconds. */
 const CLOCK_OFFSET_MAX = 10;
 
@@ -35,8 +39,8 @@ function isHeldByReporter(cluster, slot) {
 }
 
 /** Whether a peer belongs to `hcube local`. @param {import("./types.d.ts").Member} member */
-export function isLocal({ client_address: address }) {
-  return /^(127\.|localhost|\[::1\])/.test(address);
+export function isLocal({ client_address: at }) {
+  return /^(127\.|localhost|\[::1\])/.test(at);
 }
 
 /**
@@ -132,18 +136,22 @@ export function topicProblems(down, ofCluster) {
   }];
 }
 
-/** @param {Group[]} groups @returns {Problem[]} */
-export function groupProblems(groups) {
+/**
+ * @param {Group[]} groups
+ * @param {(topic: string) => number} [waitingIn] the messages behind transactions, which no consumer can get
+ * @returns {Problem[]}
+ */
+export function groupProblems(groups, waitingIn = () => 0) {
   /** @type {Problem[]} */
   const problems = [];
   for (const { topic, group, name = group, kind, lag, lag_seconds: age, in_flight: inFlight, members = 0, retrying, dead, expired } of groups) {
     const link = groupAddress({ kind, topic, group });
     const names = `${shellWord(topic)} ${shellWord(group)}`;
-    if (lag > 0 && inFlight + members === 0 && age >= STANDSTILL_SECONDS) {
+    if (lag > waitingIn(topic) && inFlight + members === 0 && age >= STANDSTILL_SECONDS) {
       const cause = retrying > 0 ? `${count(retrying)} failed, and ${plural(retrying, "waits", "wait")} for another attempt.` : "No consumer is active.";
       problems.push({
         level: "warning",
-        title: `${name} of ${topic} stands still`,
+        title: `Group ${name} of ${topic} stands still`,
         reason: `${counted(lag, "message")} ${plural(lag, "waits", "wait, the oldest")} for ${duration(age)}. ${cause}`,
         runbook: "hypercubegroupstandsstill",
         commands: [`hcube group show ${names}`],
@@ -153,7 +161,7 @@ export function groupProblems(groups) {
     if (dead > 0) {
       problems.push({
         level: "warning",
-        title: `${group} of ${topic} gave up ${counted(dead, "message")}`,
+        title: `Group ${group} of ${topic} gave up ${counted(dead, "message")}`,
         reason: "They failed too often, or a consumer rejected them. The group continues with the others.",
         runbook: "hypercubegroupdeadmessages",
         commands: [`hcube group dead ${names}`, `hcube group retry ${names} --all`],
@@ -163,7 +171,7 @@ export function groupProblems(groups) {
     if (expired > 0) {
       problems.push({
         level: "warning",
-        title: `${group} of ${topic} missed ${counted(expired, "message")}`,
+        title: `Group ${group} of ${topic} missed ${counted(expired, "message")}`,
         reason: "Retention deleted them before the group had finished them.",
         runbook: "hypercubegroupexpiredmessages",
         commands: [`hcube topic describe ${shellWord(topic)}`],
@@ -172,6 +180,28 @@ export function groupProblems(groups) {
     }
   }
   return problems.map((problem) => ({ ...problem, isOfGroup: true }));
+}
+
+/**
+ * @param {import("./types.d.ts").Transaction[]} transactions
+ * @param {(topic: string, partition: number) => number} waitingIn
+ * @returns {Problem[]}
+ */
+export function transactionProblems(transactions, waitingIn) {
+  return transactions.flatMap(({ id, age_ms: age, topics }) => {
+    const waiting = topics.flatMap(({ topic, partitions }) => partitions.map((partition) => waitingIn(topic, partition))).reduce((a, b) => a + b, 0);
+    if (age < (waiting > 0 ? BLOCKING_MS_MAX : TRANSACTION_MS_MAX)) return [];
+    const names = topics.map(({ topic }) => topic);
+    const shown = names.find((name) => name !== INTERNAL_TOPIC) ?? names[0];
+    return [{
+      level: "warning",
+      title: `Transaction ${id} holds readers back`,
+      reason: `It began ${duration(age / 1000)} ago. ${counted(waiting, "message")} ${plural(waiting, "waits", "wait")} behind it${shown ? ` in ${listed(names.map(touchedName))}` : ""}.`,
+      runbook: "hypercubetransactionopen",
+      commands: [`hcube transaction abort ${id.startsWith("-") ? "-- " : ""}${shellWord(id)}`],
+      link: shown && address(["topics", shown, "details"]),
+    }];
+  });
 }
 
 /** @param {import("./types.d.ts").Disk[]} disks @returns {Problem[]} */

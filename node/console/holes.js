@@ -15,7 +15,7 @@ export function mayHaveHoles(topic) {
 }
 
 /**
- * The stored messages of a partition, or `null` if its leader did not respond.
+ * The messages of a partition that readers receive, or `null` if its leader did not respond.
  * @param {number} partition
  * @param {import("./types.d.ts").Offsets} offsets
  * @param {Compaction} [compaction] of the topic
@@ -24,7 +24,7 @@ export function mayHaveHoles(topic) {
 export function storedRange(partition, { start_offset: start, high_watermark: end }, compaction) {
   const state = compaction?.partitions?.[partition];
   if (typeof start !== "number" || typeof end !== "number" || state === null) return null;
-  const missing = state ? end - start - state.messages : 0;
+  const missing = state ? end - start - state.messages + (state.waiting ?? 0) : 0;
   if (!state || missing <= 0) return { partition, start, end };
   // A pass that is not complete has already removed messages beyond its mark. The holes of transactions are everywhere.
   const below = wasCompacted({ compaction }) ? Math.min(end, Math.max(state.compacted, start + missing)) : end;
@@ -35,4 +35,14 @@ export function storedRange(partition, { start_offset: start, high_watermark: en
 export function messagesIn({ start, end, holes }) {
   const missing = holes ? Math.round(holes.share * Math.max(0, Math.min(end, holes.below) - start)) : 0;
   return Math.max(0, end - start - missing);
+}
+
+/**
+ * Counts the messages that readers do not receive yet: those of `open` transactions, or the committed ones `waiting` behind them.
+ * @param {"open" | "waiting"} kind
+ * @param {Compaction} [compaction]
+ * @param {number | null} [only] a partition
+ */
+export function hiddenMessages(kind, compaction, only = null) {
+  return (compaction?.partitions ?? []).reduce((sum, state, partition) => sum + ((only ?? partition) === partition ? state?.[kind] ?? 0 : 0), 0);
 }

@@ -34,11 +34,13 @@ export function addSample(samples, { lag, partitions, in_flight: inFlight, retry
  * Says when a group will have caught up, from its lag over the last half minute.
  * @param {Sample[]} samples the newest last
  * @param {Group} group
+ * @param {number} [waiting] the messages of its topic behind transactions
  * @returns {{ text: string, level: "good" | "busy" | "warning" }}
  */
-export function catchUp(samples, { kind, lag, lag_seconds: age, in_flight: inFlight, retrying, order, members, without_commit: withoutCommit }) {
+export function catchUp(samples, { kind, lag, lag_seconds: age, in_flight: inFlight, retrying, order, members, without_commit: withoutCommit }, waiting = 0) {
   if (lag === 0) return withoutCommit ? { text: "partitions without a commit", level: "warning" } : { text: "up to date", level: "good" };
   if (kind === "kafka" && members === 0) return { text: "no consumer", level: "warning" };
+  if (lag <= waiting) return { text: "waits for a transaction", level: "warning" };
   const [first, last] = [samples[0], samples[samples.length - 1]];
   const seconds = first && last ? (last.at - first.at) / 1000 : 0;
   const finished = seconds === 0 ? 0 : first.lag - last.lag + last.published - first.published;
@@ -50,7 +52,7 @@ export function catchUp(samples, { kind, lag, lag_seconds: age, in_flight: inFli
   }
   if (age <= KEEPS_UP_SECONDS) return { text: "keeps up", level: "good" };
   const speed = (first.lag - last.lag) / seconds;
-  if (speed > 0) return { text: `in ${duration(Math.max(1, last.lag / speed))}`, level: "busy" };
+  if (speed > 0) return { text: `catches up in ${duration(Math.max(1, last.lag / speed))}`, level: "busy" };
   return speed < 0 ? { text: `falls behind by ${rate(-speed)}`, level: "warning" } : { text: "keeps its distance", level: "busy" };
 }
 

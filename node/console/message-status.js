@@ -4,6 +4,7 @@ import { cluster } from "./data.js";
 import { h } from "./dom.js";
 import { count, counted, fullTime } from "./format.js";
 import { hasStart } from "./selection.js";
+import { longWaiting } from "./transactions.js";
 
 /** @typedef {import("./message-list.js").MessageList} MessageList */
 
@@ -12,11 +13,12 @@ import { hasStart } from "./selection.js";
  * @param {MessageList} list
  * @param {boolean} isStale whether the topic could not be read lately
  */
-function liveness({ tail, down, history: read, error, isPaused, pending }, isStale) {
+function liveness({ tail, down, history: read, error, isPaused, pending, selection }, isStale) {
   if (isPaused && pending.length > 0) return [`${counted(pending.length, "new message")} ↑`, "paused"];
   if (isStale || cluster.isStale || tail?.error || (error && !read) || read?.sources.length === 0) return ["Not live", "off"];
   if (isPaused) return ["Paused", "paused"];
   if (down.length > 0) return ["Partly live", "partly"];
+  if (longWaiting(selection.topic, selection.partition) > 0) return ["Waiting", "partly"];
   return tail?.isConnected ? ["Live", "on"] : ["Connecting", "off"];
 }
 

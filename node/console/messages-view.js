@@ -8,7 +8,7 @@ import { download } from "./download.js";
 import { choice, chosenTime, field, partitionOptions, timeField } from "./form.js";
 import { count, fullTime, shellWord, time } from "./format.js";
 import { hasNullValue, isTombstone } from "./headers.js";
-import { mayHaveHoles } from "./holes.js";
+import { hiddenMessages, mayHaveHoles } from "./holes.js";
 import { MessageList, ROWS_MAX } from "./message-list.js";
 import { messageStatus } from "./message-status.js";
 import { drawMessage, showMessage } from "./message.js";
@@ -18,6 +18,7 @@ import { redraw } from "./redraw.js";
 import { address } from "./router.js";
 import { hasStart, selectionOf } from "./selection.js";
 import { downNotice, topicHeading } from "./topic-heading.js";
+import { longWaiting, waitingNotice } from "./transactions.js";
 
 /** @typedef {import("./message-list.js").Row} Row */
 /** @typedef {import("./selection.js").Selection} Selection */
@@ -165,6 +166,7 @@ function withoutRows({ isLoading, hasMore, error, down, description, selection }
   if (isLoading) return h("p", { class: "hint end" }, selection.filter ? "Searching ..." : "Reading the messages ...");
   if (hasMore) return empty("No message found so far");
   if (down.length > 0) return empty("No message found in the partitions that can be read");
+  if (hiddenMessages("waiting", watch.value?.compaction, selection.partition) > 0) return empty("No message found before the open transaction");
   if (selection.filter) return empty("No message matches the filter", !hasStart(selection) && h("p", {}, "New ones appear here as soon as they are published."));
   if (hasStart(selection)) return empty("No message is stored from there on");
   const place = selection.partition === null ? "topic" : "partition";
@@ -177,7 +179,7 @@ function withoutRows({ isLoading, hasMore, error, down, description, selection }
 function endText({ rows, isLoading, history: read, down, selection, error }) {
   if (isLoading) return "Reading ...";
   if (!read?.isComplete) return rows.length >= ROWS_MAX ? `The page keeps ${count(ROWS_MAX)} rows. Filter, or go to a time, to see others.` : "";
-  if (error || down.length > 0) return "";
+  if (error || down.length > 0 || (hasStart(selection) && longWaiting(selection.topic, selection.partition) > 0)) return "";
   return hasStart(selection) ? "No newer message was stored when this list was read." : "No older message is stored.";
 }
 
@@ -210,7 +212,7 @@ function toolbar(shown) {
     h("input", { type: "search", "aria-label": "Filter messages", placeholder: "Filter   /   such as  alaska  mag>=4  key=NZ", value: typed, spellcheck: "false", oninput: (/** @type {any} */ event) => type(event.target.value) }),
     partitions > 1 && h("select", { key: "partition", "aria-label": "Partition", onchange: choose, value: String(partition ?? "") },
       [["", "All partitions"], ...partitionOptions(partitions)].map(([value, text]) => h("option", { value }, text))),
-    h("button", { key: "go", type: "button", "aria-label": "Go to a time or an offset", onclick: () => goTo(shown) }, "Go to ..."),
+    h("button", { key: "go", type: "button", onclick: () => goTo(shown) }, "Time or offset ..."),
     h("button", { key: "download", type: "button", onclick: save }, "Download"));
 }
 
@@ -258,6 +260,7 @@ export default {
         toolbar(list),
         messageStatus(list, { isStale: watch.isStale, liveAddress: link(null, { time: null, offset: null }), pause }),
         downNotice(list.down, "Their messages are missing in this list."),
+        waitingNotice(list.selection, longWaiting(topic, list.selection.partition), "The list ends before it."),
         list.error && failure(new Error(`The messages cannot be read: ${list.error.message}`))),
       drawRows(list),
       chosen && drawMessage(link(null), mayHaveHoles(list.description)));

@@ -72,7 +72,7 @@ export default {
       found.length > SHOWN_MAX && h("p", { class: "hint" }, `The first ${count(SHOWN_MAX)} are shown. `, h("a", { href: "#/groups?sort=-behind" }, "List all groups")),
       notices(missing),
       h("div", { class: "more" },
-        h("p", {}, `This page checks peers, slots, disks, consumer groups, and the clock of peer ${cluster.value.reported_by}. This command also compares all versions and clocks:`),
+        h("p", {}, `This page checks peers, slots, disks, transactions, consumer groups, and the clock of peer ${cluster.value.reported_by}. This command also compares all versions and clocks:`),
         command("hcube doctor")));
   },
 };

@@ -1,9 +1,10 @@
 // All problems that the shared data shows.
 
-import { cluster, disks, metrics, topics } from "./data.js";
+import { cluster, disks, metrics, topics, transactions } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
-import { clockProblems, clusterProblems, diskProblems, groupProblems, topicProblems } from "./health.js";
+import { clockProblems, clusterProblems, diskProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
+import { longWaiting } from "./transactions.js";
 
 /** The problems of peers and slots come first. */
 export function problems() {
@@ -17,7 +18,8 @@ export function problems() {
     ...topicProblems(down, ofCluster),
     ...diskProblems(disks.current ?? []),
     ...clockProblems(metrics.current ?? "", state.reported_by),
-    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown)),
+    ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0),
+    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), longWaiting),
   ];
 }
 
@@ -25,6 +27,7 @@ export function problems() {
 export function gaps() {
   return [
     ...(topics.isStale ? ["The topics cannot be read."] : []),
+    ...(transactions.isStale ? ["The transactions cannot be read."] : []),
     ...(disks.isStale ? ["The disks cannot be read."] : []),
     ...(areGroupsRead() ? groupGaps() : ["The groups have not been read yet."]),
   ];

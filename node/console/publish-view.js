@@ -46,7 +46,7 @@ async function publish(topic) {
   [isBusy, error] = [true, ""];
   redraw();
   try {
-    const body = JSON.stringify(messageOf(draft));
+    const body = messageOf(draft);
     const began = performance.now();
     const response = await request(topicPath(topic, "/messages"), { method: "POST", headers: { "content-type": "application/x-ndjson" }, body });
     const ms = performance.now() - began;

@@ -5,7 +5,8 @@ import { topics } from "./data.js";
 import { ask } from "./dialogs.js";
 import { h } from "./dom.js";
 import { choice, chosenTime, field, partitionOptions, timeField } from "./form.js";
-import { counted } from "./format.js";
+import { count, counted } from "./format.js";
+import { hiddenMessages } from "./holes.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 import { figuresOf } from "./topic-figures.js";
@@ -127,7 +128,9 @@ export function deleteTopic(topic) {
 /** @param {Topic} topic */
 function storedText({ partitions, compaction }) {
   const { stored } = figuresOf(partitions, undefined, 0, compaction);
-  return stored === null ? "an unknown number of messages" : counted(stored, "message");
+  if (stored === null) return "an unknown number of messages";
+  const open = hiddenMessages("open", compaction);
+  return counted(stored, "message") + (open > 0 ? ` (and ${count(open)} in open transactions)` : "");
 }
 
 /**

@@ -36,8 +36,9 @@ export function figuresOf(offsets, before, at, compaction) {
     const range = storedRange(partition, one, compaction);
     if (!range) down.push(partition);
     else {
-      stored += messagesIn(range);
-      published += range.end;
+      const state = compaction?.partitions?.[partition];
+      stored += messagesIn(range) + (state?.waiting ?? 0);
+      published += state?.stored_end ?? range.end;
     }
   });
   if (down.length > 0) return { stored: null, published: null, down, rates: [], at };

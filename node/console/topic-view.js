@@ -2,7 +2,7 @@
 
 import { get, topicPath } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, count, duration, keptText, listed, rate } from "./format.js";
+import { bytes, count, duration, keptText, rate } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { groupTable } from "./groups-view.js";
 import { wasCompacted } from "./holes.js";
@@ -15,6 +15,7 @@ import { changeTopic, deleteTopic, purgeTopic } from "./topic-dialogs.js";
 import { INTERNAL_TOPIC, figuresOf } from "./topic-figures.js";
 import { downNotice, topicHeading } from "./topic-heading.js";
 import { PARTITIONERS, partitionerOf } from "./topic-settings.js";
+import { openTransactions } from "./transactions.js";
 import { SIZES, writeAmount } from "./units.js";
 
 /** @typedef {import("./types.d.ts").Topic} Topic */
@@ -39,13 +40,6 @@ const details = new Poll(async (signal, last) => {
 
 /** The bytes of each partition. @type {Poll<(number | null)[]>} */
 const sizes = new Poll(async (signal) => (await get(topicPath(name, "/size"), signal)).partition_bytes, 4);
-
-/** Younger transactions are normal, and would make the page flicker. */
-const TRANSACTION_AGE_MS = 5000;
-const TRANSACTIONS_MAX = 10;
-
-/** Those of all topics, oldest first. @type {Poll<import("./types.d.ts").Transaction[]>} */
-const transactions = new Poll(async (signal) => (await get("/v1/transactions", signal)).transactions, 4);
 
 function refresh() {
   details.refresh();
@@ -106,7 +100,7 @@ function settings(topic) {
   const { max_message_bytes: messageBytes, read_replicas: readers, owner } = topic;
   return h("section", { class: "card" },
     h("h2", {}, "Settings"),
-    h("dl", {},
+    h("dl", { class: "settings" },
       h("dt", {}, "Kept"), h("dd", {}, keptText(topic)),
       h("dt", {}, "Compaction"), h("dd", {}, compactionText(topic)),
       h("dt", {}, "Partitioner"), h("dd", {}, new Map(PARTITIONERS).get(partitionerOf(topic)) ?? partitionerOf(topic)),
@@ -126,22 +120,6 @@ function buttons(topic) {
   ];
 }
 
-/** The transactions that hold the readers of the topic back. */
-function openTransactions() {
-  const rows = (transactions.current ?? []).flatMap(({ id, phase, age_ms: age, timeout_ms: timeout, topics }) => {
-    const partitions = topics.find(({ topic }) => topic === name)?.partitions;
-    if (!partitions || age < TRANSACTION_AGE_MS) return [];
-    const end = phase !== "open" ? `It is ${phase}.` : age < timeout ? `It times out in ${duration((timeout - age) / 1000)}.` : "It has timed out.";
-    const where = `${partitions.length === 1 ? "partition" : "partitions"} ${listed(partitions.map(String))}`;
-    return [h("p", { class: "notice" }, h("bdi", { class: "mono" }, id), ` began ${duration(age / 1000)} ago, and writes to ${where}. ${end}`)];
-  });
-  return rows.length > 0 && h("section", { key: "transactions", "aria-label": "Open transactions" },
-    h("h2", {}, "Open transactions"),
-    h("p", { class: "hint" }, "Readers of committed messages wait at the first message of an open transaction. Later messages appear when it ends."),
-    rows.slice(0, TRANSACTIONS_MAX),
-    rows.length > TRANSACTIONS_MAX && h("p", { class: "hint" }, `And ${count(rows.length - TRANSACTIONS_MAX)} more, which `, h("code", {}, "hcube transaction list"), " shows."));
-}
-
 function groups() {
   if (name === INTERNAL_TOPIC) return null;
   const rows = allGroups().filter(({ topic }) => topic === name);
@@ -154,13 +132,12 @@ function groups() {
 
 export default {
   title: () => name,
-  polls: [details, sizes, transactions],
+  polls: [details, sizes],
   /** @param {import("./router.js").Route} route */
   open({ parts }) {
     name = parts[1];
     details.reset();
     sizes.reset();
-    transactions.reset();
   },
   draw() {
     if (/** @type {any} */ (details.error)?.code === "unknown-topic") return empty(`There is no topic ${name}`, h("a", { href: "#/topics" }, "Show all topics"));
@@ -177,7 +154,7 @@ export default {
         ["Published", stored === null ? unknown() : rates.length > 0 ? [rate(rates[rates.length - 1]), sparkline(rates)] : "..."],
         ["Partitions", count(partitions.length)],
       ]),
-      openTransactions(),
+      openTransactions(name),
       settings(topic),
       groups(),
       h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: wasCompacted(topic) ? COLUMNS.toSpliced(4, 0, COMPACTED) : COLUMNS, rows: partitions, key: ({ partition }) => partition })));

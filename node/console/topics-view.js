@@ -21,8 +21,8 @@ function columns() {
   const groupsOf = ({ name, groups }) => groups + (ofKafka.get(name) ?? 0);
   /** @param {TopicRow} topic */
   const groupsCell = (topic) => {
-    if (groupsOf(topic) === 0) return areKafkaGroupsKnown() ? "0" : unknown();
-    return h("a", { href: address(["groups", topic.name]) }, count(groupsOf(topic)), !areKafkaGroupsKnown() && " or more");
+    if (groupsOf(topic) === 0) return areKafkaGroupsKnown(topic.name) ? "0" : unknown();
+    return h("a", { href: address(["groups", topic.name]) }, count(groupsOf(topic)), !areKafkaGroupsKnown(topic.name) && " or more");
   };
   /** @param {TopicRow} topic */
   const partitionsCell = ({ name, partitions, down }) =>

@@ -91,7 +91,7 @@ export interface Compaction {
   /** `never` is for a topic whose holes come from transactions. */
   mode: "on" | "off" | "requested" | "never";
   /** `null` for a partition whose leader did not respond. */
-  partitions?: ({ messages: number; compacted: number; horizon: number } | null)[];
+  partitions?: ({ messages: number; compacted: number; horizon: number; stored_end?: number; open?: number; waiting?: number } | null)[];
 }
 
 export interface Transaction {

@@ -53,12 +53,25 @@ export class KafkaClient {
     }
   }
 
-  /** Publishes a null value with the key `k` to partition 0. @param {string} topic @param {number} time */
-  async publishNull(topic, time) {
+  /** Leaves a transaction open, with one message in partition 0. @param {string} topic @param {string} id */
+  async openTransaction(topic, id) {
+    const producer = (await this.#request(22, 0, [text(id), int(4, 600_000)], 4)).subarray(6, 16);
+    await this.#request(24, 0, [text(id), producer, int(4, 1), text(topic), int(4, 1), int(4, 0)], -2);
+    await this.publishNull(topic, Date.now(), { id, producer });
+  }
+
+  /**
+   * Publishes a null value with the key `k` to partition 0.
+   * @param {string} topic
+   * @param {number} time
+   * @param {{ id: string, producer: Buffer }} [transaction] with the producer's ID and epoch
+   */
+  async publishNull(topic, time, transaction) {
+    const sender = transaction ? [transaction.producer, int(4, 0)] : [int(14, -1)];
     const record = Buffer.from([14, 0, 0, 0, 2, 0x6b, 1, 0]);
-    const checked = Buffer.concat([int(2, 0), int(4, 0), int(8, time), int(8, time), int(8, -1), int(2, -1), int(4, -1), int(4, 1), record]);
+    const checked = Buffer.concat([int(2, transaction ? 0x10 : 0), int(4, 0), int(8, time), int(8, time), ...sender, int(4, 1), record]);
     const batch = sized(int(8, 0), sized(int(4, -1), int(1, 2), int(4, crc32c(checked)), checked));
-    await this.#request(0, 3, [int(2, -1), int(2, -1), int(4, 10_000), int(4, 1), text(topic), int(4, 1), int(4, 0), batch], -22);
+    await this.#request(0, 3, [transaction ? text(transaction.id) : int(2, -1), int(2, -1), int(4, 10_000), int(4, 1), text(topic), int(4, 1), int(4, 0), batch], -22);
   }
 
   /** Commits an offset in partition 0, without being a member. @param {string} topic @param {string} group @param {number} offset */

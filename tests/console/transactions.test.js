@@ -6,6 +6,7 @@ import { after, before, test } from "node:test";
 import axe from "axe-core";
 
 import { Hypercube, launchBrowser, openPage } from "./hypercube.js";
+import { KafkaClient } from "./kafka.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -68,4 +69,42 @@ inPage("the details of a topic name its old transactions as text, until they end
   assert.deepEqual(violations.map((/** @type {any} */ { id }) => id), []);
   transactions = [];
   await section.waitFor({ state: "detached" });
+});
+
+inPage("messages behind a transaction are counted and named, until it is aborted", async (page) => {
+  await hypercube.send("PUT", "/v1/topics/pay", {});
+  await hypercube.publish("pay", Array(5).fill({ value: "before" }));
+  await hypercube.hcube("subscribe", "pay", "--group", "billing");
+  const kafka = new KafkaClient(hypercube.port);
+  await kafka.openTransaction("pay", HOSTILE).finally(() => kafka.close());
+  await hypercube.publish("pay", Array(100).fill({ value: "behind" }));
+  await page.route("**/v1/transactions", async (route) => {
+    const { transactions } = await hypercube.send("GET", "/v1/transactions");
+    await route.fulfill({ json: { transactions: transactions.map((/** @type {object} */ one) => ({ ...one, age_ms: 60_000 })) } });
+  });
+  const dialog = page.getByRole("dialog");
+  const waiting = `100 messages wait behind transaction ${HOSTILE}`;
+
+  await page.goto(`${hypercube.url}#/topics/pay`);
+  await page.getByText(waiting).waitFor();
+  await page.locator(".live.partly").waitFor();
+  await page.getByRole("button", { name: "Download" }).click();
+  await dialog.getByText("5 of 105").waitFor();
+  await dialog.getByText(waiting).waitFor();
+  await page.keyboard.press("Escape");
+  await page.goto(`${hypercube.url}#/groups`);
+  await page.getByRole("row", { name: /billing.*100.*transaction/ }).waitFor();
+  await page.goto(`${hypercube.url}#/problems`);
+  await page.getByRole("link", { name: "Show details" }).click();
+  await page.getByRole("group", { name: "Messages" }).getByText("105", { exact: true }).waitFor();
+  await page.getByRole("button", { name: "Delete ..." }).click();
+  await dialog.getByText("105 messages (and 1 ").waitFor();
+  await page.keyboard.press("Escape");
+
+  await page.getByRole("button", { name: "Abort ..." }).click();
+  await dialog.getByRole("button", { name: "Abort" }).click();
+  await dialog.waitFor({ state: "detached" });
+  await page.goto(`${hypercube.url}#/topics/pay`);
+  await page.locator(".live.on").waitFor();
+  await page.getByRole("link", { name: /0:105/ }).waitFor();
 });

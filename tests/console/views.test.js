@@ -228,11 +228,25 @@ test("an outage names its topics, and no view draws their figures", { timeout: 6
   const replicas = (await hypercube.send("GET", "/v1/topics/wide")).partitions.map((/** @type {any} */ one) => one.replicas.map((/** @type {any} */ { label }) => label));
   const killed = replicas[0].filter((label) => label !== "000").slice(0, 2);
   const working = replicas.findIndex((labels) => !killed.every((label) => labels.includes(label)));
+  // Groups of Kafka clients at many coordinators, in a topic that stays available.
+  let narrow = "";
+  for (let number = 0; narrow === ""; number++) {
+    const { partitions: [only] } = await hypercube.send("PUT", `/v1/topics/narrow${number}`, {});
+    if (only.replicas.filter((/** @type {any} */ { label }) => killed.includes(label)).length < 2) narrow = `narrow${number}`;
+  }
+  const kafka = new KafkaClient(hypercube.port);
+  for (let number = 0; number < 16; number++) await kafka.commit(narrow, `reader${number}`, 0);
+  await kafka.commit("wide", "reader0", 0).finally(() => kafka.close());
   const { page, errors } = await openPage(browser);
   await open(page, "#/groups");
+  await page.getByRole("row", { name: /^reader0 Kafka wide 1 / }).waitFor();
   await page.getByRole("row", { name: /^audit wide 16 / }).waitFor();
   for (const label of killed) await hypercube.hcube("local", "stop", label, "--kill");
   await page.getByRole("row", { name: /^audit wide unknown unknown/ }).waitFor();
+  await page.getByRole("row", { name: /^reader0 Kafka wide unknown/ }).waitFor();
+  const listed = await hypercube.hcube("group", "list").catch((error) => error);
+  assert.deepEqual([listed.code, listed.stdout.includes(narrow), listed.stderr.includes("wide")], [1, true, true]);
+  await page.getByRole("row", { name: /^reader\d+ Kafka narrow\d+ 0 / }).first().waitFor();
   await page.getByRole("link", { name: "audit" }).click();
   await page.getByRole("group", { name: "Behind" }).getByText("unknown").waitFor();
   await open(page, "#/topics");

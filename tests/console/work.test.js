@@ -104,11 +104,11 @@ inPage("the list begins at a time or an offset, and a download has more than its
   await hypercube.publish("many", [{ partition: 1, value: "late" }]);
   await open(page, "#/topics/many");
   await page.getByText("late", { exact: true }).waitFor();
-  await press(page, "Go to a time or an offset");
+  await press(page, "Time or offset ...");
   await page.getByLabel(/^Time/).fill(new Date(second).toISOString().slice(0, 19).replace(/:00$/, ""));
   await press(page, "Go");
   await page.locator("a.row:only-child", { hasText: "late" }).waitFor();
-  await press(page, "Go to a time or an offset");
+  await press(page, "Time or offset ...");
   await page.getByLabel("Show the messages from").selectOption("offset");
   await page.getByLabel("In", { exact: true }).selectOption("1");
   await page.getByLabel("Offset", { exact: true }).fill("1,234");
@@ -244,4 +244,14 @@ inPage("a peer that stops responding is not called well or live", async (page) =
   await page.getByRole("link", { name: "Cube", exact: true }).click();
   await page.getByRole("heading", { name: "The state is unknown" }).waitFor();
   await page.getByRole("region", { name: "Published" }).getByText("unknown").waitFor();
+});
+
+inPage("headers keep their order when a message is published again", async (page) => {
+  await hypercube.send("PUT", "/v1/topics/ordered", {});
+  await hypercube.hcube("publish", "ordered", "x", "-H", "z=1", "-H", "7=2", "-H", "z=3");
+  await page.goto(`${hypercube.url}#/publish/ordered?again=0:0`);
+  await press(page, "Publish");
+  await page.getByRole("link", { name: "0:1" }).click();
+  await page.locator("dl.headers").waitFor();
+  assert.equal(await page.locator("dl.headers").textContent(), "z172z3");
 });

@@ -40,6 +40,9 @@ pub const LOST: &str = "hcube-lost";
 pub const HOLES: &str = "hcube-holes";
 /// In a pull or a subscription: the zone of a reader that chooses its peer itself. The peer sends no redirect.
 pub const ZONE: &str = "hcube-zone";
+/// In a pull with `producer_time`: requests a last message header of this name wherever JSON would lose the order of the headers.
+/// Its value is a JSON array of their names.
+pub const HEADER_ORDER: &str = "hcube-order-of-headers";
 /// Prefix of message headers: `hcube-header-NAME` sets the header NAME. The value is percent-encoded.
 pub const HEADER_PREFIX: &str = "hcube-header-";
 /// Prefix of CloudEvents attributes (CloudEvents HTTP binding 1.0, binary mode). They are stored unchanged,

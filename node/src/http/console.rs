@@ -38,7 +38,8 @@ const FILES: &[(&str, &str)] = console_files![
     "markdown.js" "matrix.js" "message-list.js" "message-status.js" "message.js" "messages-view.js" "overview.js"
     "parts.js" "peers-view.js" "plan.js" "poll.js" "problems-view.js" "problems.js" "publish-view.js" "redraw.js"
     "rights.js" "router.js" "selection.js" "sse.js" "style.css" "table.js" "tail.js" "topic-dialogs.js"
-    "topic-figures.js" "topic-heading.js" "topic-settings.js" "topic-view.js" "topics-view.js" "units.js" "views.css"
+    "topic-figures.js" "topic-heading.js" "topic-settings.js" "topic-view.js" "topics-view.js" "transactions.js"
+    "units.js" "views.css"
 ];
 
 /// The runbooks, which the console shows beside problems.

@@ -61,6 +61,11 @@ async fn serve(
     let times = if has_times {
         Times::Producer {
             has_append_times: context.broker.handle.meta().typed_settings(topic.id).has_append_times,
+            has_header_order: context
+                .parts
+                .headers
+                .get(headers::HEADER_ORDER)
+                .is_some_and(|value| value == "true"),
         }
     } else {
         Times::Leader

@@ -98,7 +98,7 @@ test("the time to catch up follows from the lag", () => {
     const samples = points.reduce((all, [lag, end], index) => addSample(all, /** @type {any} */ ({ lag, partitions: [{ high_watermark: end }] }), index * 2000), /** @type {any} */ ([]));
     return catchUp(samples, /** @type {any} */ ({ lag: points.at(-1)?.[0], in_flight: 0, retrying: 0, order: "partition", ...changes })).text;
   };
-  assert.equal(text([[300, 500], [200, 500], [100, 500]]), "in 2 s");
+  assert.equal(text([[300, 500], [200, 500], [100, 500]]), "catches up in 2 s");
   assert.equal(text([[80, 500], [100, 550]]), "falls behind by 10/s");
   assert.equal(text([[80, 500], [100, 550]], { lag_seconds: 1 }), "keeps up");
   assert.equal(text([[100, 500], [100, 550]]), "keeps its distance");

@@ -70,3 +70,15 @@ test("no text makes a filter fail", () => {
     filter.explain();
   }
 });
+
+test("numbers may have commas, and terms that may be misread get a warning", () => {
+  check(quake, ["mag>4,4", "mag>=4,5", "mag<10,5", "mag<1,000"], ["mag>4,5", "mag>4,6"]);
+  /** @param {string} text */
+  const warns = (text) => {
+    const filter = new Filter(text);
+    filter.matches(message(quake));
+    return filter.explain().flat().some(({ warning }) => warning !== "");
+  };
+  for (const text of ["mag>4,500", "mag>4km", "mag=4,5", "(mag>4)", "usgs (tokyo OR castaic)"]) assert.ok(warns(text), text);
+  for (const text of ["mag>4,5", "place>a", '"(1995)"', "main()"]) assert.ok(!warns(text), text);
+});

@@ -25,9 +25,9 @@ test("a stored message is published unchanged, without the time of its producer"
     { value: "", headers: {} },
   ];
   for (const message of stored) {
-    assert.deepEqual(messageOf(draftOf(/** @type {any} */ ({ ...message, headers: { ...message.headers, "hcube-producer-time-ms": "7" } }))), message);
+    assert.deepEqual(JSON.parse(messageOf(draftOf(/** @type {any} */ ({ ...message, headers: { ...message.headers, "hcube-producer-time-ms": "7" } })))), message);
   }
-  assert.equal(/** @type {any} */ (messageOf(draftOf(/** @type {any} */ ({ key: "a\nb", value: "", headers: {} })))).key_base64, btoa("a\nb"));
+  assert.equal(JSON.parse(messageOf(draftOf(/** @type {any} */ ({ key: "a\nb", value: "", headers: {} })))).key_base64, btoa("a\nb"));
 });
 
 test("amounts need a unit, and are written exactly", () => {

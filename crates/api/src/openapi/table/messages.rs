@@ -183,6 +183,12 @@ fn pull() -> Route {
             ),
             parameter(
                 ParameterLocation::Header,
+                "Hcube-Order-Of-Headers",
+                of::<bool>(),
+                "With producer_time: where JSON loses the order of a message's headers, add one of this name that lists them.",
+            ),
+            parameter(
+                ParameterLocation::Header,
                 "Last-Event-ID",
                 of::<String>(),
                 "Resumes a subscription. Takes precedence over `from`.",
