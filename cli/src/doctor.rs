@@ -10,6 +10,7 @@ use crate::args::KubeArgs;
 use crate::k8s::PortForward;
 use crate::{k8s, local};
 
+mod compaction;
 mod endpoints;
 mod groups;
 mod load;

@@ -39,7 +39,11 @@ pub async fn check(client: &Client) -> Vec<Finding> {
     for topic in with(CompactionMode::On).take(TOPICS_MAX) {
         findings.extend(misplaced_keys(client, topic).await.ok().flatten());
     }
-    if let count @ 1.. = with(CompactionMode::On).count() {
+    let problems =
+        if overview.compaction.is_empty() { Vec::new() } else { super::compaction::problems(client).await };
+    if !problems.is_empty() {
+        findings.extend(problems);
+    } else if let count @ 1.. = with(CompactionMode::On).count() {
         let topics = counted(count as u64, "topic");
         let waits = client.cluster().await.is_ok_and(|cluster| cluster.feature_level < feature::COMPACTION);
         findings.push(if waits {

@@ -153,6 +153,8 @@ pub enum GroupChange {
     Skip { first: u64, end: u64 },
     /// Returns the last records of a lease before they are delivered. Unlike a release, it leaves the others leased in an ordered group.
     Shorten { lease: u64, first: u64, end: u64 },
+    /// From now on, the progress has the times of failures. Needs [`hcube_core::feature::RETRY_TIMES`].
+    KeepTimes,
 }
 
 /// What a consumer reports about records that it has leased.

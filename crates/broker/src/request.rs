@@ -34,7 +34,7 @@ use crate::transaction::{
 
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
-pub use status::{DiskSpace, DiskStatus, ReplicaStatus, SlotStatus};
+pub use status::{CompactionStatus, DiskSpace, DiskStatus, ReplicaStatus, SlotStatus};
 pub use topic::{TopicInfo, TopicRef};
 pub use transactional::TransactionalPublish;
 
@@ -279,6 +279,10 @@ pub enum Request {
         slot: Slot,
         partitions: Vec<PartitionId>,
     },
+    /// Send it only from [`hcube_core::feature::COMPACTION_REPORTS`] on.
+    NodeCompaction {
+        node: NodeId,
+    },
 }
 
 /// Which peer can handle a request.
@@ -364,7 +368,7 @@ impl Request {
             Self::DescribeGroup { .. } => read("describe-group", Route::Leader),
             Self::OpenRuns { .. } => read("open-runs", Route::Leader),
             Self::NodeLoad { node } => read("node-load", Route::Node(*node)),
-            Self::NodeDisk { node } => read("node-disk", Route::Node(*node)),
+            Self::NodeDisk { node } | Self::NodeCompaction { node } => read("node-disk", Route::Node(*node)),
             Self::Coordinate { is_read: true, .. } => read("kafka-group", Route::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
             Self::NodeGroups { node } => read("node-groups", Route::Node(*node)),
@@ -397,6 +401,7 @@ impl Request {
             | Self::Change(_)
             | Self::NodeStatus { .. }
             | Self::NodeDisk { .. }
+            | Self::NodeCompaction { .. }
             | Self::NodeLoad { .. }
             | Self::MetadataStatus { .. }
             | Self::ForceMetadata { .. }
@@ -595,6 +600,7 @@ pub enum Answer {
         /// The lag before that offset.
         lag_before: u64,
     },
+    NodeCompaction(CompactionStatus),
 }
 
 impl Answer {

@@ -57,6 +57,8 @@ pub const LARGE_WINDOWS: u32 = 4;
 pub const EARLY_CLEARING: u32 = 4;
 /// Peers request the health of each other's compactions.
 pub const COMPACTION_REPORTS: u32 = 4;
+/// Consumer groups store when their records have failed.
+pub const RETRY_TIMES: u32 = 4;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
-use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerDisk, TopicSize};
+use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerCompaction, PeerDisk, TopicSize};
 use hcube_broker::request::OpenRun;
 use hcube_broker::{Answer, Request};
 use hcube_core::feature;
@@ -46,7 +46,11 @@ pub(super) async fn disks(broker: &BrokerClient) -> Response {
     let states = MemberStates::new(&view);
     let nodes = states.to_ask(feature::USAGE_REPORTS);
     let select = |answer| if let Answer::NodeDisk(disk) = answer { Some(disk) } else { None };
-    let reports = broker.request_each(nodes, |node| Request::NodeDisk { node }, select).await;
+    let reports = broker.request_each(nodes, |node| Request::NodeDisk { node }, select);
+    let nodes = states.to_ask(feature::COMPACTION_REPORTS);
+    let select = |answer| if let Answer::NodeCompaction(status) = answer { Some(status) } else { None };
+    let compactions = broker.request_each(nodes, |node| Request::NodeCompaction { node }, select);
+    let (reports, compactions) = futures_util::future::join(reports, compactions).await;
     let mut list = DiskList::default();
     for member in states.members() {
         let Some(Some(report)) = reports.get(&member.node) else { continue };
@@ -55,6 +59,12 @@ pub(super) async fn disks(broker: &BrokerClient) -> Response {
         disk.free_bytes = report.space.map(|space| space.free_bytes);
         disk.total_bytes = report.space.map(|space| space.total_bytes);
         disk.full = report.is_full;
+        disk.compaction = compactions.get(&member.node).copied().flatten().map(|status| {
+            let mut compaction = PeerCompaction::default();
+            compaction.failing_partitions = status.failing;
+            compaction.behind_ms = status.behind_ms;
+            compaction
+        });
         list.disks.push(disk);
     }
     respond(broker, &list)

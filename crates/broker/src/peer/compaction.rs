@@ -15,6 +15,7 @@ use super::replica::SlotReplica;
 use crate::Action;
 use crate::command::{PartitionId, SlotCommand};
 use crate::compaction::{CompactionStep, StepResult};
+use crate::request::CompactionStatus;
 use crate::slot::{
     AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, DecisionTime, PartitionState,
 };
@@ -86,6 +87,11 @@ impl Compactions {
     pub fn behind_ms(&self, now_ms: u64) -> u64 {
         let since_ms = self.due.values().map(|due| due.since_ms).chain(self.erasure.unfinished_since_ms());
         since_ms.min().map_or(0, |since_ms| now_ms - since_ms)
+    }
+
+    pub fn status(&self, now_ms: u64) -> CompactionStatus {
+        let failing = self.due.values().filter(|due| due.retry_tick > 0).count() as u64;
+        CompactionStatus { failing, behind_ms: self.behind_ms(now_ms) }
     }
 
     pub fn add_due(&mut self, key: PartitionKey, now_ms: u64) {

@@ -1,7 +1,7 @@
 //! Consumer groups at the leader of a slot.
 //!
 //! Changes of a group's progress in a partition that arrive while an entry is in flight share the next entry. The timers
-//! of leases and delays are in the leader's memory, on its monotonic clock. A new leader restarts them.
+//! of leases and delays are in the leader's memory, on its monotonic clock. A new leader restarts the leases, and continues the delays.
 
 mod entry;
 mod position;
@@ -159,7 +159,8 @@ impl Peer {
         let lost: Vec<u32> = lost.map(|(index, _)| index).collect();
         let run = request.take.and_then(|take| leased_run(progress, take.holder));
         let is_due = |first| timers.is_due(first, self.now.mono_ms);
-        let available = progress.next_run(rules, partition.visible_end().0, 1, is_due).is_some();
+        let due_from = timers.due_from(self.now.mono_ms);
+        let available = progress.next_run(rules, partition.visible_end().0, 1, due_from, is_due).is_some();
         let has_new = partition.visible_end().0 > progress.frontier();
         if request.changes.is_empty() && run.is_none() && !available && has_new && progress.is_full() {
             return Err(Error::GroupFull);
@@ -264,10 +265,11 @@ impl Peer {
     pub(super) fn start_group_timers(&mut self, shard: ShardId) {
         let Some(replica) = self.slots.get(&shard) else { return };
         let mut started = Vec::new();
+        let time_ms = self.time_ms(shard).unwrap_or(self.now.wall_ms);
         for (partition, state) in replica.slot.partitions() {
             for (consumer_group, progress) in state.groups() {
                 let settings = self.group_settings(partition.0, consumer_group).cloned().unwrap_or_default();
-                let timers = Timers::start(progress, &settings, self.now.mono_ms);
+                let timers = Timers::start(progress, &settings, self.now.mono_ms, time_ms);
                 started.push(((shard, partition, consumer_group), timers));
             }
         }

@@ -87,6 +87,9 @@ impl Peer {
                 Some(Answer::NodeStatus(self.slot_statuses()))
             }
             Request::NodeDisk { node } if *node == self.node => Some(Answer::NodeDisk(self.disk_status())),
+            Request::NodeCompaction { node } if *node == self.node => {
+                Some(Answer::NodeCompaction(self.compactions.status(self.now.mono_ms)))
+            }
             Request::NodeLoad { node } if *node == self.node => Some(Answer::NodeLoad(self.load_report())),
             Request::NodeGroups { node } if *node == self.node => {
                 Some(Answer::NodeGroups(self.group_summaries()))
@@ -199,6 +202,7 @@ impl Peer {
             | Request::MetadataStatus { .. }
             | Request::NodeGroups { .. }
             | Request::NodeDisk { .. }
+            | Request::NodeCompaction { .. }
             | Request::NodeLoad { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }

@@ -49,3 +49,12 @@ pub struct DiskStatus {
     /// Whether the node refuses records.
     pub is_full: bool,
 }
+
+/// How the compactions of a node keep up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactionStatus {
+    /// Partitions whose last pass has failed.
+    pub failing: u64,
+    /// How long the oldest compaction or erasure has been due, in milliseconds.
+    pub behind_ms: u64,
+}

@@ -164,6 +164,10 @@ impl PartitionState {
         self.groups.get(&group)
     }
 
+    pub(super) fn group_mut(&mut self, group: ConsumerGroupId) -> Option<&mut GroupProgress> {
+        self.groups.get_mut(&group)
+    }
+
     /// The progress of all consumer groups.
     pub fn groups(&self) -> impl Iterator<Item = (ConsumerGroupId, &GroupProgress)> {
         self.groups.iter().map(|(group, progress)| (*group, progress))

@@ -7,6 +7,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use hcube_core::failpoints::{self, Failpoint};
 use serde::{Deserialize, Serialize};
@@ -29,10 +30,19 @@ const SECOND_ATTEMPT_RECORDS: u64 = 32;
 
 /// Disjoint runs of records, by their first offsets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound(serialize = "T: Serialize", deserialize = "T: Deserialize<'de>"))]
 pub struct Runs<T> {
-    runs: BTreeMap<u64, (u64, T)>,
+    /// Shared, because the leader plans each entry on a copy, and most entries change no returned or dead run.
+    #[serde(serialize_with = "BTreeMap::serialize", deserialize_with = "shared")]
+    runs: Arc<BTreeMap<u64, (u64, T)>>,
     /// Number of records in all runs.
     records: u64,
+}
+
+fn shared<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Arc<T>, D::Error> {
+    T::deserialize(deserializer).map(Arc::new)
 }
 
 /// Records that a consumer has leased.
@@ -51,6 +61,9 @@ pub struct Returned {
     /// The last lease. Its consumer can still finish the records.
     pub lease: u64,
     pub failures: u16,
+    /// When their delay began, in milliseconds since 1970; 0 if they have none. `None` before [`GroupChange::KeepTimes`].
+    #[serde(skip)]
+    pub failed_ms: Option<u64>,
 }
 
 /// Records that were given up. They remain in the topic.
@@ -79,18 +92,21 @@ pub struct GroupProgress {
     fence: u64,
     /// Number of records that retention deleted before they were finished.
     expired: u64,
+    /// Encoded by [`super::snapshot`], together with the times.
+    #[serde(skip)]
+    keeps_times: bool,
 }
 
 impl<T> Default for Runs<T> {
     fn default() -> Self {
-        Self { runs: BTreeMap::new(), records: 0 }
+        Self { runs: Arc::default(), records: 0 }
     }
 }
 
 impl<T: Clone> Runs<T> {
     fn insert(&mut self, range: Range<u64>, value: T) {
         self.records += range.end - range.start;
-        self.runs.insert(range.start, (range.end, value));
+        Arc::make_mut(&mut self.runs).insert(range.start, (range.end, value));
     }
 
     /// Removes the part of each matching run that is within `range`, and returns these parts.
@@ -99,7 +115,7 @@ impl<T: Clone> Runs<T> {
         let runs: Vec<(Range<u64>, T)> = overlapping.map(|(run, value)| (run, value.clone())).collect();
         let mut removed = Vec::with_capacity(runs.len());
         for (run, value) in runs {
-            self.runs.remove(&run.start);
+            Arc::make_mut(&mut self.runs).remove(&run.start);
             self.records -= run.end - run.start;
             if run.start < range.start {
                 self.insert(run.start..range.start, value.clone());
@@ -160,6 +176,7 @@ impl GroupProgress {
             reason_bytes: 0,
             fence: 0,
             expired: 0,
+            keeps_times: false,
         }
     }
 
@@ -181,7 +198,7 @@ impl GroupProgress {
             }
             GroupChange::Revive { first, end } => {
                 for run in self.remove_dead(&(*first..*end)) {
-                    self.returned.insert(run, Returned { lease: 0, failures: 0 });
+                    self.give_back(run, 0, 0, 0);
                 }
             }
             GroupChange::Discard { first, end } => _ = self.remove_dead(&(*first..*end)),
@@ -206,9 +223,10 @@ impl GroupProgress {
             }
             GroupChange::Shorten { lease, first, end } => {
                 for (run, value) in self.leased.remove(&(*first..*end), |run| run.lease == *lease) {
-                    self.returned.insert(run, Returned { lease: 0, failures: value.failures });
+                    self.give_back(run, 0, value.failures, 0);
                 }
             }
+            GroupChange::KeepTimes => self.keeps_times = true,
             // The partition creates and removes the progress.
             GroupChange::Start { .. } | GroupChange::Forget => {}
         }
@@ -259,14 +277,15 @@ impl GroupProgress {
                     if outcome == DeliveryOutcome::Retry && failures >= context.rules.attempts {
                         self.give_up(run, failures, context.time_ms, "");
                     } else {
-                        self.returned.insert(run, Returned { lease, failures });
+                        let failed_ms = if outcome == DeliveryOutcome::Retry { context.time_ms } else { 0 };
+                        self.give_back(run, lease, failures, failed_ms);
                     }
                 }
                 if self.ordered {
                     // The consumer must not continue after a record that it has not finished. It can still finish those
                     // before.
                     for (run, value) in self.leased.remove(&(0..u64::MAX), |run| run.lease == lease) {
-                        self.returned.insert(run, Returned { lease, failures: value.failures });
+                        self.give_back(run, lease, value.failures, 0);
                     }
                 }
             }
@@ -279,6 +298,28 @@ impl GroupProgress {
         self.ordered
             && (self.leased.overlapping(&before).any(|(_, run)| run.lease == lease)
                 || self.returned.overlapping(&before).any(|(_, run)| run.lease == lease))
+    }
+
+    fn give_back(&mut self, range: Range<u64>, lease: u64, failures: u16, failed_ms: u64) {
+        self.returned
+            .insert(range, Returned { lease, failures, failed_ms: self.keeps_times.then_some(failed_ms) });
+    }
+
+    #[must_use]
+    pub fn keeps_times(&self) -> bool {
+        self.keeps_times
+    }
+
+    /// [`Returned::failed_ms`] of each run, if the progress keeps them.
+    pub(super) fn failure_times(&self) -> Option<Vec<Option<u64>>> {
+        self.keeps_times.then(|| self.returned.iter().map(|(_, run)| run.failed_ms).collect())
+    }
+
+    pub(super) fn set_failure_times(&mut self, times: Vec<Option<u64>>) {
+        self.keeps_times = true;
+        for ((_, run), failed_ms) in Arc::make_mut(&mut self.returned.runs).values_mut().zip(times) {
+            run.failed_ms = failed_ms;
+        }
     }
 
     fn give_up(&mut self, range: Range<u64>, failures: u16, timestamp_ms: u64, reason: &str) {
@@ -305,28 +346,28 @@ impl GroupProgress {
         self.frontier = self.frontier.max(offset);
     }
 
-    /// The next run of records to hand out. `is_due` decides whether the delay of a failed run has passed.
+    /// The next run of records to hand out. `is_due` decides whether the delay of a failed run has passed. None below `due_from` is due.
     #[must_use]
     pub fn next_run(
         &self,
         rules: GroupRules,
         next_offset: u64,
         records_max: u64,
+        due_from: u64,
         is_due: impl Fn(u64) -> bool,
     ) -> Option<Range<u64>> {
         if self.ordered && self.leased.records > 0 {
             return None;
         }
-        let mut returned = self.returned.iter();
         let due = if self.ordered {
             // The oldest record must come next, even if it has to wait.
-            let oldest = returned.next();
+            let oldest = self.returned.iter().next();
             if oldest.as_ref().is_some_and(|(run, _)| !is_due(run.start)) {
                 return None;
             }
             oldest
         } else {
-            returned.find(|(run, _)| is_due(run.start))
+            self.returned.overlapping(&(due_from..u64::MAX)).find(|(run, _)| is_due(run.start))
         };
         let (start, end, limit) = match due {
             Some((run, value)) => (run.start, run.end, attempt_records_max(value.failures, rules.attempts)),

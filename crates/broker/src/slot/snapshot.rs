@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ConsumerGroupId;
 use serde::{Deserialize, Serialize};
 
 use super::open_transactions::PartitionTransactions;
@@ -30,6 +31,8 @@ enum Section {
     TransactionalIds(TransactionalIds),
     /// From [`hcube_core::feature::MESSAGE_COUNTS`] on.
     DeletedHoles(PartitionId, u64),
+    /// From [`hcube_core::feature::RETRY_TIMES`] on.
+    FailureTimes(PartitionId, ConsumerGroupId, Vec<Option<u64>>),
 }
 
 impl SlotStateMachine {
@@ -49,6 +52,11 @@ impl SlotStateMachine {
         );
         let after_holes = self.partitions().filter(|(_, state)| state.deleted_holes > 0);
         sections.extend(after_holes.map(|(id, state)| Section::DeletedHoles(id, state.deleted_holes)));
+        for (id, state) in self.partitions() {
+            let times =
+                state.groups().filter_map(|(group, progress)| Some((group, progress.failure_times()?)));
+            sections.extend(times.map(|(group, times)| Section::FailureTimes(id, group, times)));
+        }
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
         }
@@ -108,6 +116,10 @@ impl SlotStateMachine {
                 }
                 Section::DeletedHoles(id, holes) => {
                     slot.partitions.get_mut(&id).ok_or(unknown)?.deleted_holes = holes
+                }
+                Section::FailureTimes(id, group, times) => {
+                    let progress = slot.partitions.get_mut(&id).and_then(|state| state.group_mut(group));
+                    progress.ok_or(unknown)?.set_failure_times(times);
                 }
                 Section::TransactionalIds(ids) => slot.transactional_ids = ids,
             }
@@ -187,7 +199,7 @@ pub(super) mod chunks {
 mod tests {
     use std::collections::BTreeSet;
 
-    use hcube_core::ids::{ConsumerGroupId, ProducerId, ReplicaId, ShardId, TopicId};
+    use hcube_core::ids::{ProducerId, ReplicaId, ShardId, TopicId};
     use hcube_core::record::{Batch, BatchProducer, Record};
     use hcube_log::SortedFileId;
     use proptest::prelude::*;

@@ -56,7 +56,7 @@ impl States {
                 transactional_ids: slot.transactional_ids().clone(),
                 transactions: slot
                     .partitions()
-                    .map(|(_, state)| (state.visible_end(), state.open_transactions().to_vec()))
+                    .map(|(_, state)| (state.visible_end().0, state.open_transactions().to_vec()))
                     .collect(),
             };
             match self.seen.get(&(*shard, index)) {

@@ -81,6 +81,13 @@ impl SinglePeer {
         self.now.mono_ms += 100;
         self.now.wall_ms += 100;
         self.event(Event::Tick);
+        if self.log.is_renewing() {
+            self.event(Event::Disk { pressure: self.log.pressure(), full: false });
+            self.log.reclaim().expect("write to disk");
+            if let Some(pinning) = self.log.advance_renewal().expect("write to disk") {
+                self.event(Event::LogRenewed(pinning));
+            }
+        }
     }
 
     /// Advances the time, and lets retention run twice.
@@ -157,6 +164,10 @@ impl SinglePeer {
             Action::Compact(step) => Some(Event::Compacted(self.storage.compact(&step, |_| true))),
             Action::RemoveFiles(files) => {
                 self.storage.remove(&files).expect("write to disk");
+                None
+            }
+            Action::RenewLog => {
+                self.log.renew();
                 None
             }
             // Messages to members that never start.

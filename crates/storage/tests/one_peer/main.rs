@@ -1,7 +1,9 @@
 //! Tests of a single peer on a real disk: responses, restarts, and compatibility with existing data directories.
 
 mod clocks;
+mod erasure;
 mod harness;
+mod retries;
 
 use std::path::{Path, PathBuf};
 

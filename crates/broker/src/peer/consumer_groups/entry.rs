@@ -1,10 +1,12 @@
 //! Plans the next log entry of a consumer group in a partition: which changes and leases it contains.
 
+use hcube_core::feature;
+
 use super::super::Peer;
 use super::super::calls::CallId;
 use super::timers::Timers;
 use super::{GroupKey, GroupQueue};
-use crate::command::{GroupChange, GroupRules, SlotCommand};
+use crate::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand};
 use crate::request::{Error, Take};
 use crate::slot::PartitionState;
 use crate::slot::progress::{ChangeContext, GroupProgress, added_bytes, records_within};
@@ -61,7 +63,9 @@ impl Draft<'_> {
         // Records that this entry returns are handed out later, after their delay.
         let is_due = |first| self.applied.is_returned(first) && timers.is_due(first, now_ms);
         let (rules, next_offset) = (self.context.rules, self.partition.visible_end().0);
-        let Some(mut run) = self.progress().next_run(rules, next_offset, u64::MAX, is_due) else {
+        let Some(mut run) =
+            self.progress().next_run(rules, next_offset, u64::MAX, timers.due_from(now_ms), is_due)
+        else {
             return Ok(None);
         };
         let offsets_max = self.partition.offsets_for(run.start, take.max_records.max(1).into());
@@ -99,7 +103,7 @@ impl Peer {
         let is_new = partition.group(consumer_group).is_none();
         let used =
             replica.slot.state_bytes() + replica.proposals.added_bytes() + added_bytes(is_new, rules, &[]);
-        let time_ms = self.now.wall_ms;
+        let time_ms = self.time_ms(shard).unwrap_or(self.now.wall_ms);
         let mut draft = Draft {
             context: ChangeContext {
                 index: indexes.last + 1,
@@ -154,7 +158,16 @@ impl Peer {
                 plan.answered.push(id);
             }
         }
-        let Draft { changes, changed, .. } = draft;
+        let Draft { mut changes, changed, applied, .. } = draft;
+        let fails = |change: &GroupChange| {
+            matches!(change, GroupChange::Settle { outcome: DeliveryOutcome::Retry, .. })
+        };
+        if !applied.keeps_times()
+            && self.meta.feature_level >= feature::RETRY_TIMES
+            && let Some(at) = changes.iter().position(fails)
+        {
+            changes.insert(at, GroupChange::KeepTimes);
+        }
         plan.progress = changed;
         if !changes.is_empty() {
             let (partition, group) = (partition_id, consumer_group);

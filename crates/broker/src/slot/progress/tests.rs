@@ -32,7 +32,7 @@ impl Log {
     /// Leases the next records. Returns the lease and its records.
     fn take(&mut self, records_max: u64) -> Option<(u64, Range<u64>)> {
         let rules = rules(self.progress.ordered);
-        let run = self.progress.next_run(rules, END, records_max, |_| true)?;
+        let run = self.progress.next_run(rules, END, records_max, 0, |_| true)?;
         let lease =
             self.apply(&GroupChange::Take { holder: self.index + 100, first: run.start, end: run.end });
         assert!(self.progress.is_leased(lease, &run), "a planned lease had no effect");
