@@ -140,6 +140,9 @@ pub enum Command {
     Subscribe(SubscribeArgs),
     /// Print the current value of a key or of all keys, or watch them
     Get(keys::GetArgs),
+    /// Give a key a new value
+    #[command(alias = "put")]
+    Set(keys::SetArgs),
     /// Delete keys, by publishing a null value for each
     #[command(aliases = ["delete-key", "tombstone"])]
     Unset(keys::UnsetArgs),

@@ -1,8 +1,9 @@
-//! `hcube get` and `hcube unset`.
+//! `hcube get`, `hcube set` and `hcube unset`.
+
+use std::io::Read as _;
 
 use hcube_api::Code;
 use hcube_api::keys::{KeyRequest, KeysQuery};
-use hcube_api::topics::Partitioner;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Format, Output, one_line};
@@ -10,15 +11,14 @@ use hcube_cli_common::printer::Printer;
 use hcube_cli_common::signals;
 use hcube_client::{Client, Message, Name, WatchEvent};
 use hcube_core::access::TopicPattern;
+use hcube_core::limits::MESSAGE_BYTES_MAX;
 use serde_json::json;
 
-use crate::args::keys::{GetArgs, UnsetArgs};
+use crate::args::keys::{GetArgs, SetArgs, UnsetArgs};
 
 /// Runs `hcube get`.
 pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
-    // The first read of a large topic takes a while, but the error for unreachable peers must come early.
-    connection.client()?.health().await?;
-    let client = &connection.patient_client()?;
+    let client = &connect(connection).await?;
     let GetArgs { topic, key, prefix, watch, partition } = args;
     let printer = KeyPrinter {
         printer: Printer::new(&[TopicPattern::Exact(topic.clone())], output),
@@ -34,7 +34,9 @@ pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> any
             let request = key_request(key, partition)?;
             match client.get(&topic, &request).await.map_err(|error| explain(error, &topic))? {
                 Some(message) => printer.print(&message),
-                None => Err(ExitError::not_found(absence(client, &topic, request).await).into()),
+                None => {
+                    Err(ExitError::not_found(format!("{topic}: {}", request.without_value().detail)).into())
+                }
             }
         }
         key if watch => {
@@ -90,8 +92,31 @@ fn key_request(key: String, partition: Option<u16>) -> anyhow::Result<KeyRequest
     Ok(request)
 }
 
+/// Runs `hcube set`.
+pub async fn set(args: SetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    let SetArgs { topic, key, value, partition } = args;
+    let request = key_request(key.clone(), partition)?;
+    let mut value = value.into_bytes();
+    if value == b"-" {
+        value.clear();
+        std::io::stdin().take(MESSAGE_BYTES_MAX as u64 + 1).read_to_end(&mut value)?;
+        anyhow::ensure!(
+            value.len() <= MESSAGE_BYTES_MAX,
+            "the value has more than {MESSAGE_BYTES_MAX} bytes, which no topic accepts"
+        );
+    }
+    let ack = connect(connection)
+        .await?
+        .set_key(&topic, &request, value)
+        .await
+        .map_err(|error| explain(error, &topic))?;
+    output.info(format_args!("{} set", one_line(&key)));
+    if output.is_json() { output.json(&ack) } else { Ok(()) }
+}
+
 /// Runs `hcube unset`.
-pub async fn unset(args: UnsetArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+pub async fn unset(args: UnsetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
+    let client = connect(connection).await?;
     let UnsetArgs { topic, keys, partition } = args;
     for key in keys {
         let request = key_request(key.clone(), partition)?;
@@ -107,6 +132,9 @@ pub async fn unset(args: UnsetArgs, client: &Client, output: &Output) -> anyhow:
 fn explain(error: hcube_client::Error, topic: &Name) -> anyhow::Error {
     match error.code() {
         Some(Code::NotFound) => anyhow::Error::new(error).context("the peers have an earlier version, which cannot read by key"),
+        Some(Code::MethodNotAllowed) => {
+            anyhow::Error::new(error).context("the peers have an earlier version; use `hcube publish TOPIC VALUE --key KEY`")
+        }
         Some(Code::UnknownTopic) if ["topics", "topic", "groups", "peers", "pods"].contains(&topic.as_str()) => {
             anyhow::Error::new(error).context("this command reads keys; use `hcube topic list`, `hcube group list` or `hcube cluster status`")
         }
@@ -114,27 +142,10 @@ fn explain(error: hcube_client::Error, topic: &Name) -> anyhow::Error {
     }
 }
 
-/// Says that a key has no value, and where it has one if a producer uses another partitioner than the topic.
-async fn absence(client: &Client, topic: &Name, mut request: KeyRequest) -> String {
-    let text = format!("{topic} has no value for the key {:?}", String::from_utf8_lossy(&request.key));
-    let Some(details) = client.topic_details(topic).await.ok().filter(|_| request.partition.is_none()) else {
-        return text;
-    };
-    let (own, partitions) =
-        (details.partitioner.unwrap_or_default(), u16::try_from(details.topic.partitions.len()).unwrap_or(1));
-    for other in Partitioner::ALL {
-        let partition = other.partition(&request.key, partitions);
-        request.partition = Some(partition);
-        if partition != own.partition(&request.key, partitions)
-            && matches!(client.get(topic, &request).await, Ok(Some(_)))
-        {
-            return format!(
-                "{text} in the partition that its partitioner {own} chooses, but in partition {partition}, which {other} chooses; read it \
-                 with --partition {partition}, and check the producers with `hcube doctor`"
-            );
-        }
-    }
-    text
+/// The first search of a large topic takes a while, but the error for unreachable peers must come early.
+async fn connect(connection: &Connection) -> anyhow::Result<Client> {
+    connection.client()?.health().await?;
+    connection.patient_client()
 }
 
 /// Prints messages, as text with their key before them.

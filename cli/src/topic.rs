@@ -160,7 +160,11 @@ pub async fn run(
                     && has_policy(&altered)
                     && altered.messages() != Some(0)
                 {
-                    output.info("keys that move to another partition keep their old value in the former one, where no compaction removes it");
+                    output.info(
+                        "`hcube get` finds the keys that move. Their old values stay in the former partitions, so the tombstones of \
+                         producers must stay too (delete.retention.ms); to clean up, create a topic with another number of \
+                         partitions, and fill it with `hcube topic copy`",
+                    );
                 }
             }
             if let Some(count) = read_replicas {

@@ -10,6 +10,7 @@ import { count, duration } from "./format.js";
 import { groupPolls } from "./group-data.js";
 import groupView from "./group-view.js";
 import groupsView from "./groups-view.js";
+import keysView from "./keys-view.js";
 import messagesView from "./messages-view.js";
 import { command } from "./parts.js";
 import peersView from "./peers-view.js";
@@ -44,7 +45,7 @@ let view;
 function viewOf({ parts: [name, first, second] }) {
   switch (name) {
     case "peers": return first ? cubeView : peersView;
-    case "topics": return !first ? topicsView : second === "details" || first === INTERNAL_TOPIC ? topicView : messagesView;
+    case "topics": return !first ? topicsView : second === "details" || first === INTERNAL_TOPIC ? topicView : second === "keys" ? keysView : messagesView;
     case "publish": return publishView;
     case "groups":
     case "kafka-groups": return second ? groupView : groupsView;

@@ -9,7 +9,7 @@ import { INTERNAL_TOPIC } from "./topic-figures.js";
 
 /**
  * @param {string} topic
- * @param {"messages" | "details"} current
+ * @param {"messages" | "keys" | "details"} current
  * @param {import("./dom.js").Child} [buttons]
  */
 export function topicHeading(topic, current, buttons) {
@@ -18,6 +18,7 @@ export function topicHeading(topic, current, buttons) {
     h("h1", { class: "tabbed" }, h("a", { href: "#/topics" }, "Topics"), " / ", topic, isInternal && h("small", {}, " internal: the positions of Kafka's groups")),
     h("div", { class: "tabs" },
       !isInternal && h("a", { href: address(["topics", topic]), "aria-current": current === "messages" && "page" }, "Messages"),
+      !isInternal && may("subscribe", topic) && h("a", { key: "keys", href: address(["topics", topic, "keys"]), "aria-current": current === "keys" && "page" }, "Keys"),
       h("a", { href: address(["topics", topic, "details"]), "aria-current": current === "details" && "page" }, "Details")),
     !isInternal && may("subscribe", topic) && h("button", { key: "key", type: "button", onclick: () => lookUpKey(topic) }, "Look up a key ..."),
     buttons,

@@ -104,7 +104,7 @@ export function consequences({ partitions, retention, compaction }, change) {
   if ((change.partitions ?? 0) > partitions.length) found.push("Many keys move to another partition, so their order is lost once. Partitions cannot be removed.");
   if (change.partitioner && partitions.length > 1) found.push("The partitioner assigns many keys to another partition, so their order is lost once.");
   const policy = change.settings?.[POLICY];
-  if (found.length > 0 && compaction && compaction.mode !== "never") found.push("A key that moves keeps its old value in the former partition, where no lookup finds it and no compaction removes it.");
+  if (found.length > 0 && compaction && compaction.mode !== "never") found.push("A key that moves keeps its old value in the former partition, where no compaction removes it. So tombstones stay too, unless delete.retention.ms is set.");
   if (policy?.includes("compact") && compaction?.mode !== "on") found.push("All but the latest message of each key are deleted for good, and new messages need a key.");
   // The retention of a topic with `cleanup.policy=compact` only applies once the policy changes.
   const mayApply = Object.keys(change.settings ?? {}).some((name) => (name === POLICY && policy !== "compact") || name.startsWith("retention."));

@@ -33,7 +33,6 @@ mod trace_context;
 mod transactions;
 mod upgrade;
 mod usage;
-mod watch;
 mod zone;
 
 use std::sync::Arc;

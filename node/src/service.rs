@@ -20,6 +20,7 @@ pub(crate) mod kafka_commits;
 pub(crate) mod kafka_groups;
 pub(crate) mod kafka_lag;
 pub(crate) mod kafka_reads;
+pub(crate) mod key_layout;
 pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod member_status;

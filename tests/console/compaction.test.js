@@ -156,6 +156,23 @@ inPage("any key is looked up, and stays text", async (page) => {
   assert.equal(await page.locator("main img").count(), 0);
 });
 
+inPage("the table of keys has the newest value of any partition, and deletes a key in all of them", async (page) => {
+  await hypercube.hcube("topic", "create", "moved", "--compact", "--partitions", "3");
+  for (const partition of ["0", "1", "2"]) await hypercube.hcube("set", "moved", HOSTILE, `in ${partition}`, "--partition", partition);
+  await hypercube.hcube("set", "moved", "other", "stays");
+  await open(page, "#/topics/moved/details");
+  await page.getByRole("link", { name: "Keys", exact: true }).click();
+  await page.getByText("2 keys with a value").waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  await page.getByRole("row").filter({ hasText: "in 2" }).getByRole("button").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete key" }).click();
+  await page.getByText("1 key with a value").waitFor();
+  assert.equal(await hypercube.hcube("get", "moved"), "other\tstays\n");
+  await page.getByLabel("Keys that begin with").fill("x");
+  await press(page, "Read again");
+  await page.getByText("0 keys with a value").waitFor();
+});
+
 inPage("the forms set compaction and partitioner", async (page) => {
   const settings = async () => {
     const { compaction, partitioner, retention, settings: given } = await described("stock");

@@ -19,9 +19,8 @@ const TIPS: &[(&str, &str, &str)] = &[
         "update upgrade",
         "for a topic, use `hcube topic alter TOPIC`; for hcube itself, see \"Upgrade\" in docs/servers.md or docs/kubernetes.md",
     ),
-    ("hcube", "alter edit set", "use `hcube topic alter TOPIC`"),
+    ("hcube", "alter edit", "use `hcube topic alter TOPIC`"),
     ("hcube", "delete del remove rm", "use `hcube topic delete TOPIC`, or `hcube unset TOPIC KEY`"),
-    ("hcube", "put", "use `hcube publish TOPIC VALUE --key KEY`"),
     (
         "hcube",
         "keys key kv table",

@@ -107,13 +107,20 @@ fn judge(topic: &Name, own: Partitioner, partitions: u16, sample: &[Message]) ->
     };
     let other = Partitioner::ALL.into_iter().find(explains)?;
     let detail = format!(
-        "{topic} has the partitioner {own}, but a producer places keys with {other}; reads by key miss them"
+        "{topic} has the partitioner {own}, but a producer places keys with {other}; compaction never removes the older value of a \
+         key in two partitions"
     );
-    let next_step = if sample.iter().all(|message| fits(other, message) || !fits(own, message)) {
+    // Only the clients of hcube have xxh3, and they follow the topic.
+    let next_step = if own == Partitioner::Xxh3
+        || sample.iter().all(|message| fits(other, message) || !fits(own, message))
+    {
         format!("hcube topic alter {topic} --partitioner {other}")
+    } else if other == Partitioner::Xxh3 {
+        "update and restart the producers that use the Rust client".to_owned()
     } else {
         format!(
-            "let all producers use {own}; librdkafka has the setting partitioner=murmur2_random for murmur2"
+            "let all Kafka producers use murmur2, in librdkafka with partitioner=murmur2_random; if {other} is the only one that they \
+             use, give it to the topic instead"
         )
     };
     Some(Finding::problem("topics", detail, next_step))
@@ -144,6 +151,9 @@ mod tests {
             |sample: &[Message]| judge(&"t".parse().unwrap(), Partitioner::Murmur2, 6, sample)?.next_step;
         assert_eq!(next_step(&placed(Partitioner::Murmur2)), None);
         assert_eq!(next_step(&placed(Partitioner::Crc32)[..3]), None, "a few keys may fit by chance");
+        let mixed = [placed(Partitioner::Crc32), placed(Partitioner::Xxh3)].concat();
+        let finding = judge(&"t".parse().unwrap(), Partitioner::Xxh3, 6, &mixed).unwrap();
+        assert_eq!(finding.next_step.unwrap(), "hcube topic alter t --partitioner crc32");
         let mut with_stray = placed(Partitioner::Crc32);
         let stray = &mut with_stray[0];
         stray.partition = (0..6)

@@ -38,6 +38,8 @@ pub const ATTEMPT: &str = "hcube-attempt";
 pub const LOST: &str = "hcube-lost";
 /// In a request for frames or events: the client accepts offsets without a message. In the response: there may be such.
 pub const HOLES: &str = "hcube-holes";
+/// In the response to a watch: how many offsets retention and purges have deleted. A client that continues sends that of its first response.
+pub const DELETED_OFFSETS: &str = "hcube-deleted-offsets";
 /// In a pull or a subscription: the zone of a reader that chooses its peer itself. The peer sends no redirect.
 pub const ZONE: &str = "hcube-zone";
 /// In a pull with `producer_time`: requests a last message header of this name wherever JSON would lose the order of the headers.

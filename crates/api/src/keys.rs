@@ -15,6 +15,8 @@ use crate::query::{number, pairs, unknown_parameter};
 pub const UNKNOWN_KEY: &str = "unknown-key";
 /// The member `reason` of the problem `offset-out-of-range` for a watch that has to begin again.
 pub const DELETIONS_MISSED: &str = "deletions-missed";
+/// The member `reason` of the problem `not-ready` while a peer reads the keys of a topic. The next request continues that.
+pub const INDEXING: &str = "indexing";
 
 /// Whether a problem has this member `reason`.
 #[must_use]
@@ -28,12 +30,12 @@ pub fn has_reason(problem: &Problem, reason: &str) -> bool {
 pub struct KeyRequest {
     /// Any bytes.
     pub key: Bytes,
-    /// The partition, if it is not the one that the partitioner of the topic chooses.
+    /// Limits the request to this partition.
     pub partition: Option<u16>,
 }
 
 impl KeyRequest {
-    /// A request for a key in its own partition.
+    /// A request for a key in whichever partition it is.
     #[must_use]
     pub fn new(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), partition: None }
@@ -66,12 +68,18 @@ impl KeyRequest {
         format!("{key}?encoding=base64{}", partition.unwrap_or_default())
     }
 
-    /// The problem if the key has no value.
+    /// The problem if the key has no value in this partition.
     #[must_use]
     pub fn unknown(&self, partition: u16) -> Problem {
+        Self { key: self.key.clone(), partition: Some(partition) }.without_value()
+    }
+
+    /// The problem if the key has no value.
+    #[must_use]
+    pub fn without_value(&self) -> Problem {
+        let place = self.partition.map(|partition| format!(" in partition {partition}")).unwrap_or_default();
         let key: String = String::from_utf8_lossy(&self.key).chars().take(100).collect();
-        let mut problem =
-            Problem::new(Code::NotFound, format!("key {key:?} has no value in partition {partition}"));
+        let mut problem = Problem::new(Code::NotFound, format!("key {key:?} has no value{place}"));
         problem.title = "Unknown key".into();
         problem.with("reason", UNKNOWN_KEY)
     }

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use hcube_api::keys::{DELETIONS_MISSED, KeysQuery, has_reason};
 use hcube_api::messages::Message;
 use hcube_api::messages::sse::{self, EventDecoder, ServerSentEvent};
-use hcube_api::{Problem, media, paths};
+use hcube_api::{Problem, headers, media, paths};
 use hcube_core::topic::Name;
 use reqwest::Response;
+use reqwest::header::HeaderValue;
 use tokio::time::timeout;
 
 use crate::client::Client;
@@ -38,6 +39,8 @@ pub struct Watch {
     connection: Option<(Response, EndpointUrl, EventDecoder)>,
     events: VecDeque<ServerSentEvent>,
     is_caught_up: bool,
+    /// Of the first response.
+    deleted_offsets: Option<HeaderValue>,
 }
 
 impl Client {
@@ -51,6 +54,7 @@ impl Client {
             connection: None,
             events: VecDeque::new(),
             is_caught_up: false,
+            deleted_offsets: None,
         }
     }
 }
@@ -84,11 +88,20 @@ impl Watch {
                 *attempts = client.attempts(client.inner.config.retry_timeout);
                 attempts.failed(&endpoint, error).await?;
             }
-            let request = ApiRequest::get(format!("{}?{}", paths::keys(&self.topic), self.query.to_query()))
-                .accept(media::EVENT_STREAM);
+            let mut request =
+                ApiRequest::get(format!("{}?{}", paths::keys(&self.topic), self.query.to_query()))
+                    .accept(media::EVENT_STREAM);
+            if let Some(deleted) = &self.deleted_offsets {
+                request.headers.insert(headers::DELETED_OFFSETS, deleted.clone());
+            }
             let endpoint = attempts.endpoint();
             match client.open(&request, &endpoint).await {
-                Ok(response) => self.connection = Some((response, endpoint, EventDecoder::default())),
+                Ok(response) => {
+                    if self.query.from.is_none() {
+                        self.deleted_offsets = response.headers().get(headers::DELETED_OFFSETS).cloned();
+                    }
+                    self.connection = Some((response, endpoint, EventDecoder::default()));
+                }
                 Err(error) => attempts.failed(&endpoint, error).await?,
             }
         }

@@ -256,6 +256,7 @@ async fn dispatch(
         OperationId::TakeCut => return super::transactions::take_cut(&context, body).boxed().await,
         OperationId::ListKeys => super::keys::list(&context).boxed().await,
         OperationId::GetKey => super::keys::get(&context).boxed().await,
+        OperationId::SetKey => return super::keys::set(&context, body).boxed().await,
         OperationId::DeleteKey => super::keys::delete(&context).boxed().await,
         OperationId::ListKafkaCommits => kafka_groups::list_commits(&context).boxed().await,
         OperationId::StoreKafkaCommits => return kafka_groups::store_commits(&context, body).boxed().await,

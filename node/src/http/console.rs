@@ -34,7 +34,7 @@ const FILES: &[(&str, &str)] = console_files![
     "api.js" "captions.js" "command-line.js" "compare.js" "content.js" "cube-view.js" "cube.css" "cube.js" "data.js"
     "dialogs.js" "dom.js" "download.js" "draft.js" "fields.js" "filter-syntax.js" "filter.js" "form.js" "format.js"
     "group-data.js" "group-dialogs.js" "group-tables.js" "group-view.js" "groups-view.js" "headers.js" "health.js"
-    "history.js" "holes.js" "icon.svg" "index.html" "journey.js" "key-dialog.js" "lag.js" "layout.js" "main.js"
+    "history.js" "holes.js" "icon.svg" "index.html" "journey.js" "key-dialog.js" "keys-view.js" "lag.js" "layout.js" "main.js"
     "markdown.js" "matrix.js" "message-list.js" "message-status.js" "message.js" "messages-view.js" "overview.js"
     "parts.js" "peers-view.js" "plan.js" "poll.js" "problems-view.js" "problems.js" "publish-view.js" "redraw.js"
     "rights.js" "router.js" "selection.js" "sse.js" "style.css" "table.js" "tail.js" "topic-dialogs.js"

@@ -23,6 +23,14 @@ pub(super) const PARSED_RATIO: usize = 4;
 /// `POST /v1/topics/{topic}/messages`
 pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> Result<Response, ServeError> {
     let request = PublishRequest::parse(&context.parts.headers, context.parts.uri.query())?;
+    publish_parsed(context, request, body).await
+}
+
+pub(super) async fn publish_parsed(
+    context: &RequestContext<'_>,
+    request: PublishRequest,
+    body: RequestBody,
+) -> Result<Response, ServeError> {
     // Rejects an unknown topic before the client has sent the body.
     let (_, settings) = publish_target(&context.broker, context.name(), 0).await?;
     let limits = context.service.config.publish_limits(&settings);

@@ -33,6 +33,7 @@ use crate::service::append::{OrderedAppender, publish_target};
 use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
 use crate::service::caller::PUBLISH;
+use crate::service::key_layout::announce_strays;
 use crate::service::limits::ConnectionRequest;
 use crate::service::phase::{Phase, closed};
 use crate::socket::{ClientSocket, WRITE_TIMEOUT};
@@ -237,6 +238,7 @@ impl PublishStream {
             }
             batch => batch?,
         };
+        announce_strays(&self.broker, &topic, publish.partition, &batch).await?;
         let appended = appender.append(&self.broker, &topic, publish.partition, batch, false, None)?;
         Ok(async move {
             let appended = appended.await?;

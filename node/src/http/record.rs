@@ -93,6 +93,7 @@ fn is_audited(operation: OperationId, method: &Method) -> bool {
     let is_frequent = matches!(
         operation,
         OperationId::Publish
+            | OperationId::SetKey
             | OperationId::ExchangeToken
             | OperationId::RegisterPublisher
             | OperationId::RemovePublisher

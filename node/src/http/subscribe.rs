@@ -10,23 +10,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hcube_api::cursor::Cursor;
+use hcube_api::keys::{INDEXING, has_reason};
 use hcube_api::media::PullFormat;
-use hcube_api::messages::{Start, frames, sse};
+use hcube_api::messages::{Message, Start, frames, sse};
 use hcube_api::{Problem, headers};
 use hcube_core::meta::Meta;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue};
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::body::{Body, Response};
 use super::context::RequestContext;
 use super::times::Times;
-use super::watch::WatchState;
 use super::{response, zone};
 use crate::service::Service;
 use crate::service::caller::SUBSCRIBE;
 use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
+use crate::service::keys::watch::WatchState;
 use crate::service::phase::closed;
 use crate::service::reader::TopicReader;
 use crate::service::subscription::{
@@ -34,6 +35,8 @@ use crate::service::subscription::{
 };
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+/// The pause before a watch continues to build an index.
+const INDEXING_PAUSE: Duration = Duration::from_millis(100);
 /// The capacity of the channel for encoded buffers, which the client reads.
 const BUFFERS_QUEUED: usize = 2;
 /// Events are sent in buffers of about this size.
@@ -125,7 +128,7 @@ impl Subscription {
         let (reads, chunks) = subscription::read(service, memory, reader, offsets, is_sorted);
         // The first buffer tells the client that the subscription works, and where it starts.
         let first = if self.sends_frames() { self.keep_alive() } else { sse::start(&self.cursor).into() };
-        if self.sender.send(first).await.is_err() || self.send_caught_up().await.is_err() {
+        if self.sender.send(first).await.is_err() {
             return;
         }
         if let Ok(problem) = self.relay(chunks, reads).await {
@@ -150,6 +153,10 @@ impl Subscription {
         mut chunks: mpsc::Receiver<SubscribedChunk>,
         reads: impl Future<Output = Result<(), Disconnected>>,
     ) -> Result<Problem, Disconnected> {
+        if let Some(Err(problem)) = self.watch.as_ref().map(WatchState::check_start) {
+            return Ok(problem);
+        }
+        self.send_caught_up().await?;
         let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
         keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let handle = self.reader.broker.handle.clone();
@@ -188,6 +195,9 @@ impl Subscription {
                 },
                 _tick = keep_alive.tick() => {
                     self.sender.send(self.keep_alive()).await.map_err(|_| Disconnected)?;
+                    if let Err(problem) = self.send_expired().await? {
+                        return Ok(problem);
+                    }
                 }
                 problem = &mut revoked => return Ok(problem),
                 problem = &mut cut_off, if self.reader.may_lag => return Ok(problem),
@@ -217,7 +227,7 @@ impl Subscription {
             }));
         }
         if let Some(watch) = &mut self.watch {
-            return match watch.examine(&self.reader, chunk).await {
+            return match watch.examine(&self.reader, chunk, &self.cursor).await {
                 Ok(()) => self.send_events(buffered).await,
                 Err(problem) => Ok(Err(problem)),
             };
@@ -256,8 +266,8 @@ impl Subscription {
             Ok(messages) => messages,
             Err(problem) => return Ok(Err(problem)),
         };
-        if let Some(watch) = &self.watch {
-            messages.retain(|message| watch.query.matches(message.record.key.as_deref()));
+        if let Err(problem) = self.select_watched(&mut messages).await? {
+            return Ok(Err(problem));
         }
         let is_short = self.cursor.iter().count() <= CURSOR_PARTITIONS;
         let mut buffer = Vec::new();
@@ -275,6 +285,37 @@ impl Subscription {
         }
         self.cursor.set(buffered.shared.chunk.partition, buffered.shared.end);
         Ok(Ok(()))
+    }
+
+    /// Keeps the messages that a watch sends, and the connection alive while that takes long.
+    async fn select_watched(
+        &mut self,
+        messages: &mut Vec<Message>,
+    ) -> Result<Result<(), Problem>, Disconnected> {
+        let keep_alive = self.keep_alive();
+        let Some(watch) = &mut self.watch else { return Ok(Ok(())) };
+        loop {
+            match watch.select(&self.service.keys, &self.reader, messages, &self.cursor).boxed().await {
+                Err(problem) if has_reason(&problem, INDEXING) => sleep(INDEXING_PAUSE).await,
+                selected => return Ok(selected),
+            }
+            self.sender.send(keep_alive.clone()).await.map_err(|_| Disconnected)?;
+        }
+    }
+
+    /// Sends tombstones for the values of a watch that are no longer stored.
+    async fn send_expired(&mut self) -> Result<Result<(), Problem>, Disconnected> {
+        let Some(watch) = &mut self.watch else { return Ok(Ok(())) };
+        let tombstones = match watch.expire(&self.service.keys, &self.reader, &self.cursor).boxed().await {
+            Ok(tombstones) => tombstones,
+            Err(problem) => return Ok(Err(problem)),
+        };
+        for tombstone in tombstones {
+            let mut event = Vec::new();
+            sse::write_message(&mut event, &tombstone, None);
+            self.sender.send(event.into()).await.map_err(|_| Disconnected)?;
+        }
+        self.send_caught_up().await.map(Ok)
     }
 
     /// Sends the event of a watch that has just caught up.

@@ -28,6 +28,7 @@ use super::transactions;
 use super::validate::{parse_batch, validate};
 use crate::service::append::{Appended, OrderedAppender, publish_target};
 use crate::service::broker::{BrokerClient, topic_ref};
+use crate::service::key_layout::announce_strays;
 
 /// What a connection remembers about its publishes. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -186,6 +187,7 @@ impl ProducerConnection {
         let partition = existing_partition(topic, index)?;
         let transaction = transactional.of(broker, topic, &sent).await?;
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;
+        announce_strays(broker, topic, partition, &batch).await?;
         let appended = self.appender.append(broker, topic, partition, batch, may_begin, transaction)?;
         let (broker, topic, has_append_times) =
             (broker.clone(), Arc::clone(topic), settings.has_append_times);

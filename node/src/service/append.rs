@@ -14,7 +14,6 @@ use hcube_broker::transaction::TransactionRef;
 use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
-use hcube_core::key::Partitioner;
 use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::{Batch, BatchProducer, HEADER_BYTES, Record};
@@ -24,6 +23,7 @@ use super::blocking::run_blocking;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::PUBLISH;
 use super::error::{RequestKind, needs_level, unexpected_answer};
+use super::key_layout::announce_strays;
 
 /// Partitions that one request appends to concurrently.
 const CONCURRENCY: usize = 64;
@@ -66,7 +66,7 @@ impl OrderedAppender {
     }
 
     /// Gives a batch its place in the order, and returns a future for its outcome. Unlike [`append_batch`], it is not repeated
-    /// if its topic was created again, because later batches could overtake it then.
+    /// if its topic was created again, because later batches could overtake it then. Call [`announce_strays`] first.
     ///
     /// # Errors
     /// `unknown-partition`, `forbidden`; those of the leader.
@@ -237,6 +237,7 @@ pub(crate) fn split(mut producer: BatchProducer, mut records: &[Record]) -> Resu
 
 /// Sends a batch to its leader, and waits until it is committed.
 async fn commit(broker: &BrokerClient, topic: &Topic, part: &PartitionBatch) -> Result<Appended, Problem> {
+    announce_strays(broker, topic, part.partition, &part.batch).await?;
     send(broker, topic, part.clone(), None, None)?.await
 }
 
@@ -254,7 +255,7 @@ fn send(
         check_for_old_peers(&batch)?;
     }
     if !batch.is_kafka() && meta.may_have_holes(topic.id) {
-        check_keys(topic, &meta.typed_settings(topic.id), partition, &batch)?;
+        check_keys(topic, &meta.typed_settings(topic.id), &batch)?;
     }
     let request = match transaction {
         None => Request::Publish { topic: topic_ref(topic), partition, batch },
@@ -283,30 +284,17 @@ fn send(
     })
 }
 
-/// In a compacted topic, refuses messages that could never be replaced: those without a key, and those that a client of an earlier
-/// version has sent to the partition of xxh3.
-fn check_keys(topic: &Topic, settings: &TypedSettings, partition: u16, batch: &Batch) -> Result<(), Problem> {
-    let (mut lacks_key, mut is_misplaced) = (false, false);
-    let is_at =
-        |partitioner: Partitioner, key: &[u8]| partitioner.partition(key, topic.partitions) == partition;
-    let has_other = settings.partitioner != Partitioner::Xxh3;
-    batch.each_key(|_, record| {
-        lacks_key |= record.key.is_none();
-        is_misplaced |= has_other
-            && record
-                .key
-                .is_some_and(|key| !is_at(settings.partitioner, key) && is_at(Partitioner::Xxh3, key));
-    })?;
-    let (name, partitioner) = (&topic.name, settings.partitioner);
-    let detail = match (settings.is_compacted, lacks_key, is_misplaced) {
-        (true, true, _) => format!("topic {name} is compacted, so each message needs a key"),
-        (true, _, true) => format!(
-            "topic {name} is compacted and has the partitioner {partitioner}, which does not assign this key to partition {partition}; \
-             update the client, or do not set the partition"
-        ),
-        _ => return Ok(()),
-    };
-    Err(Problem::invalid(detail))
+/// In a compacted topic, refuses messages without a key, which could never be replaced.
+fn check_keys(topic: &Topic, settings: &TypedSettings, batch: &Batch) -> Result<(), Problem> {
+    let mut lacks_key = false;
+    batch.each_key(|_, record| lacks_key |= record.key.is_none())?;
+    if settings.is_compacted && lacks_key {
+        return Err(Problem::invalid(format!(
+            "topic {} is compacted, so each message needs a key",
+            topic.name
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses a batch that peers of older versions cannot read. The headers of Kafka's batches are checked with their records.

@@ -19,6 +19,7 @@ use super::append::{OrderedAppender, RoundRobin, split};
 use super::blocking::run_blocking;
 use super::broker::BrokerClient;
 use super::error::RETRY_AFTER_MS;
+use super::key_layout::announce_strays;
 
 /// If this peer dies, readers wait this many milliseconds for its transactions.
 const TIMEOUT_MS: u32 = 15_000;
@@ -164,6 +165,10 @@ async fn append(
         }
         Ok(batches)
     };
+    let batches = run_blocking(bytes, encode).await?;
+    for (topic, partition, batch) in &batches {
+        announce_strays(broker, topic, *partition, batch).await?;
+    }
     let appender = OrderedAppender::new();
     let send = |(topic, partition, batch): (Arc<Topic>, u16, Batch)| {
         let appended = appender.append(broker, &topic, partition, batch, false, Some(transaction.clone()));
@@ -172,7 +177,7 @@ async fn append(
             Ok(AtomicPart::new(topic.name.clone(), partition, ack.offset, ack.count))
         }
     };
-    stream::iter(run_blocking(bytes, encode).await?).map(send).buffered(CONCURRENCY).try_collect().await
+    stream::iter(batches).map(send).buffered(CONCURRENCY).try_collect().await
 }
 
 /// Before the commit, a step with an unknown outcome is just a failure.

@@ -11,7 +11,8 @@ use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::settings::{
-    CLEANUP_POLICY, COMPACTED, CompactionRules, LAG_MAX, LAG_MIN, MESSAGE_BYTES, PARTITIONER,
+    CLEANUP_POLICY, COMPACTED, CompactionRules, KEYS_AT_HOME, LAG_MAX, LAG_MIN, MESSAGE_BYTES, PARTITIONER,
+    TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
@@ -159,13 +160,16 @@ impl BrokerClient {
         name: &Name,
         partitions: Partitions,
         owner: String,
-        StoredSettings { retention, annotations }: StoredSettings,
+        StoredSettings { retention, mut annotations }: StoredSettings,
     ) -> Result<ChangedTopic, Problem> {
         let meta = self.handle.meta();
         let create = TopicAccess::Use(Verb::Create);
         let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
         let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(owner)? };
         check_annotations(name, &annotations, meta.feature_level)?;
+        if annotations.contains_key(COMPACTED) && meta.feature_level >= feature::SCATTERED_KEYS {
+            annotations.insert(KEYS_AT_HOME.to_owned(), "true".to_owned());
+        }
         let id = TopicId(rand::random());
         let topic = TopicInfo {
             id,
@@ -214,7 +218,18 @@ impl BrokerClient {
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
         loop {
             let (topic, before) = self.topic_with_settings(name, TopicAccess::Use(Verb::Create)).await?;
-            let after = edit(&topic, before.clone())?;
+            let mut after = edit(&topic, before.clone())?;
+            if partitions > topic.partitions
+                || after.annotations.get(PARTITIONER) != before.annotations.get(PARTITIONER)
+            {
+                after.annotations.remove(KEYS_AT_HOME);
+                if before.annotations.contains_key(COMPACTED) && partitions.max(topic.partitions) > 1 {
+                    after
+                        .annotations
+                        .entry(TOMBSTONE_RETENTION.to_owned())
+                        .or_insert_with(|| TOMBSTONES_STAY.to_owned());
+                }
+            }
             check_annotations(name, &after.annotations, self.handle.meta().feature_level)?;
             let update = TopicUpdate { name: name.clone(), id: topic.id, partitions, before, after };
             let changed = if self.handle.meta().feature_level >= feature::TOPIC_UPDATES {

@@ -5,7 +5,9 @@ use hcube_api::topics::{
     RetentionPolicy, TopicDescription, TopicDetails, TopicPatch,
 };
 use hcube_core::ids::ClusterId;
-use hcube_core::meta::settings::{CLEANUP_POLICY, DIRTY_RATIO, LAG_MAX, LAG_MIN, TOMBSTONE_RETENTION};
+use hcube_core::meta::settings::{
+    CLEANUP_POLICY, DIRTY_RATIO, LAG_MAX, LAG_MIN, TOMBSTONE_RETENTION, TOMBSTONES_STAY,
+};
 use hcube_crd::{ByteAmount, HypercubeTopicSpec};
 
 use super::reference::TopicReference;
@@ -92,6 +94,11 @@ fn key_settings(
         partitioner.filter(|wanted| *wanted != live.and_then(|live| live.partitioner).unwrap_or_default());
     let Some(compaction) = &spec.compaction else { return Ok(patch) };
     let ms = |seconds: Option<u64>| seconds.map(|seconds| seconds.saturating_mul(1000).to_string());
+    // The peers set this value when keys move to other partitions.
+    let stay = live
+        .and_then(|live| live.settings.get(TOMBSTONE_RETENTION))
+        .filter(|ms| *ms == TOMBSTONES_STAY)
+        .cloned();
     let wanted = [
         (
             CLEANUP_POLICY,
@@ -102,7 +109,7 @@ fn key_settings(
         (LAG_MIN, ms(compaction.min_lag_seconds)),
         (LAG_MAX, ms(compaction.max_lag_seconds)),
         (DIRTY_RATIO, compaction.dirty_percent.map(|percent| format!("{:?}", f64::from(percent) / 100.0))),
-        (TOMBSTONE_RETENTION, ms(compaction.tombstone_seconds)),
+        (TOMBSTONE_RETENTION, ms(compaction.tombstone_seconds).or(stay)),
     ];
     let runs = live
         .and_then(|live| live.compaction.as_ref())

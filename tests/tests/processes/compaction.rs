@@ -291,7 +291,9 @@ fn kcat_and_hcube_send_a_key_to_the_same_partition() {
         kcat(&cluster, &format!("-P -t {topic} -K : -X partitioner={theirs}"), &lines);
         assert_eq!(hcube(&cluster, &format!("get {topic} k33")).ok(), "kcat33\n");
         set(&cluster, topic, &values(0..40, "hcube"));
-        // A key in two partitions would be listed twice.
+        let stored = hcube(&cluster, &format!("pull {topic} -o json")).json_lines();
+        let places = stored.iter().map(|message| (message["key"].as_str(), message["partition"].as_u64()));
+        assert_eq!(places.collect::<std::collections::BTreeSet<_>>().len(), 40, "{topic}");
         let all = hcube(&cluster, &format!("get {topic} -o json")).json_lines();
         assert_eq!((all.len(), table(&all)), (40, values(0..40, "hcube")), "{topic}");
     }
@@ -308,6 +310,43 @@ fn kcat_and_hcube_send_a_key_to_the_same_partition() {
     let _ = hcube(&cluster, problem["next_step"].as_str().unwrap().strip_prefix("hcube ").unwrap()).ok();
     assert_eq!(hcube(&cluster, "get t k33").ok(), "kcat33\n");
     assert_eq!(problems(), [] as [Value; 0]);
+}
+
+#[test]
+fn keys_in_several_partitions_keep_their_newest_values_in_copies_and_backups() {
+    let cluster = LocalCluster::up(1);
+    let ok = |line: &str| hcube(&cluster, line).ok();
+    ok("topic create t --partitions 2 --compact");
+    // More than one pull returns.
+    set(&cluster, "t", &values(0..300, &"old".repeat(12_000)));
+    let mut expected = values(0..150, "kcat");
+    let lines: String = expected.iter().map(|(key, value)| format!("{key}:{value}\n")).collect();
+    kcat(&cluster, "-P -t t -K :", &lines);
+    (0..8).for_each(|key| assert!(ok(&format!("get t k{key}")) == format!("kcat{key}\n")));
+    ok("topic alter t --partitions 3");
+    kcat(&cluster, "-P -t t -K : -Z", &(150..300).map(|key| format!("k{key}:\n")).collect::<String>());
+    for key in 0..8 {
+        ok(&format!("unset t k{key}"));
+        expected.remove(&format!("k{key}"));
+        ok(&format!("set t k2{key} set2{key}"));
+    }
+    expected.extend(values(20..28, "set"));
+    let check = |topic: &str| {
+        let all = hcube(&cluster, &format!("get {topic} -o json")).json_lines();
+        assert!(all.len() == expected.len() && table(&all) == expected, "{topic} has {} keys", all.len());
+    };
+    check("t");
+    ok("topic create wider --partitions 6 --compact");
+    for target in ["wider", "alike"] {
+        ok(&format!("topic copy t {target}"));
+        check(target);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let _ = cluster.hcube(&["backup", &backup, "--topics", "t"]).ok();
+    ok("topic delete t");
+    let _ = cluster.hcube(&["restore", &backup]).ok();
+    check("t");
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub enum OperationId {
     ListKeys,
     /// `GET /v1/topics/{topic}/keys/{key}`
     GetKey,
+    /// `PUT /v1/topics/{topic}/keys/{key}`
+    SetKey,
     /// `DELETE /v1/topics/{topic}/keys/{key}`
     DeleteKey,
     /// `POST /v1/publish`
@@ -186,6 +188,7 @@ impl OperationId {
             Self::TakeCut => "take-cut",
             Self::ListKeys => "list-keys",
             Self::GetKey => "get-key",
+            Self::SetKey => "set-key",
             Self::DeleteKey => "delete-key",
             Self::ListKafkaCommits => "list-kafka-commits",
             Self::StoreKafkaCommits => "store-kafka-commits",

@@ -15,6 +15,8 @@ use crate::{Action, Frame, Now};
 
 /// Interval at which a peer sends its clock to each peer that it sends Raft messages to.
 const SEND_EVERY_MS: u64 = 1_000;
+/// A clock that seems to have gone back by at most this much was probably delayed on its way.
+const DELAY_MS: u64 = 250;
 /// Maximum influence of unknown clocks: if they could change the shard's time by more, the time is unknown.
 const TOLERANCE_MS: i64 = 60_000;
 /// Without other peers, a clock that jumps ahead by more than this counts as wrong. One hour.
@@ -91,7 +93,11 @@ impl Clocks {
 
     /// Handles the wall clock of another peer.
     pub fn received(&mut self, now: Now, from: NodeId, wall_ms: u64) {
-        self.peers.insert(from, offset_ms(now, wall_ms));
+        let new = offset_ms(now, wall_ms);
+        let known = self.peers.entry(from).or_insert(new);
+        // Delays would make the times of slots differ, which order the messages of a key. Small steps back still follow a drift.
+        let is_delayed = new < *known && known.abs_diff(new) <= DELAY_MS;
+        *known = if is_delayed { *known - 1 } else { new };
     }
 
     /// Sends the clock again with the next Raft messages, because the remote process may have restarted.

@@ -1,5 +1,6 @@
 //! Requests that use a topic as a table.
 
+use bytes::Bytes;
 use hcube_api::keys::{KeyRequest, KeysPage, KeysQuery, UNKNOWN_KEY, has_reason};
 use hcube_api::messages::{Message, PublishAck};
 use hcube_api::paths;
@@ -15,12 +16,27 @@ impl Client {
     /// before.
     ///
     /// # Errors
-    /// `unknown-topic`; `limit-reached` if the partition has too many keys; `not-found` from peers of earlier versions; see [`Error`].
+    /// `unknown-topic`; `limit-reached` if the keys need too much memory; `not-found` from peers of earlier versions; see [`Error`].
     pub async fn get(&self, topic: &Name, key: &KeyRequest) -> Result<Option<Message>, Error> {
         match self.execute(&ApiRequest::get(format!("{}/{}", paths::keys(topic), key.to_target()))).await {
             Err(error) if error.problem().is_some_and(|problem| has_reason(problem, UNKNOWN_KEY)) => Ok(None),
             response => response?.json().map(Some),
         }
+    }
+
+    /// Gives a key a new value. The request is not retried once that may have been stored, because it could replace a newer value;
+    /// [`Error::maybe_executed`] is then true.
+    ///
+    /// # Errors
+    /// Those of [`Self::get`]; `message-too-large`; `method-not-allowed` from peers of earlier versions.
+    pub async fn set_key(
+        &self,
+        topic: &Name,
+        key: &KeyRequest,
+        value: impl Into<Bytes>,
+    ) -> Result<PublishAck, Error> {
+        let request = ApiRequest::new(Method::PUT, format!("{}/{}", paths::keys(topic), key.to_target()));
+        self.execute(&request.body(value.into()).idempotent(false)).await?.json()
     }
 
     /// Deletes a key, by publishing a null value. The request is not retried once that may have been stored, because it could delete a

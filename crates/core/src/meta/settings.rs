@@ -30,6 +30,9 @@ pub const LAG_MAX: &str = "max.compaction.lag.ms";
 pub const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 /// In milliseconds.
 pub const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
+/// The [`TOMBSTONE_RETENTION`] that a compacted topic without one gets when its keys move. Old values stay in their former partitions, and
+/// would count again after the removal of a tombstone.
+pub const TOMBSTONES_STAY: &str = "9223372036854775807";
 /// In milliseconds.
 pub const SEGMENT_MS: &str = "segment.ms";
 /// In bytes.
@@ -43,6 +46,9 @@ pub const COMPACTED: &str = "hcube.compacted";
 pub const TRANSACTIONAL: &str = "hcube.transactional";
 /// The name of a [`Partitioner`].
 pub const PARTITIONER: &str = "hcube.partitioner";
+/// Each key has only ever been in the partition that the [`PARTITIONER`] chooses. Set when a compacted topic is created, and removed for
+/// good before that becomes untrue. Needs [`SCATTERED_KEYS`](crate::feature::SCATTERED_KEYS).
+pub const KEYS_AT_HOME: &str = "hcube.keys.at.home";
 /// The default of [`TIMESTAMP_AFTER`].
 pub const TIMESTAMP_AFTER_DEFAULT_MS: i64 = 3_600_000;
 

@@ -54,7 +54,7 @@ fn required(endpoint: &Route) -> Required {
         | Op::CheckAccess => Required::Identity,
         Op::DescribeSettings => Required::Inspection,
         Op::DescribeTopic | Op::MeasureTopic | Op::FindRoute => Required::AnyRight,
-        Op::Publish | Op::DeleteKey => Required::Publish,
+        Op::Publish | Op::SetKey | Op::DeleteKey => Required::Publish,
         Op::Pull
         | Op::ListGroups
         | Op::PutGroup

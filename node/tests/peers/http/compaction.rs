@@ -60,7 +60,14 @@ struct Watch {
 
 impl Watch {
     async fn open(cube: &TestHypercube, query: &str) -> Self {
-        let request = cube.get(0, &format!("{TOPIC}/keys?{query}")).header("accept", "text/event-stream");
+        Self::resume(cube, query, 0).await
+    }
+
+    async fn resume(cube: &TestHypercube, query: &str, deleted_offsets: u64) -> Self {
+        let request = cube
+            .get(0, &format!("{TOPIC}/keys?{query}"))
+            .header("accept", "text/event-stream")
+            .header("hcube-deleted-offsets", deleted_offsets);
         Self {
             response: request.send().await.unwrap(),
             decoder: EventDecoder::default(),
@@ -219,4 +226,97 @@ async fn a_watch_says_when_it_has_caught_up_and_when_it_has_missed_a_deletion() 
     );
     let mut again = Watch::open(&cube, "prefix=x").await;
     assert_eq!([again.next().await.0, again.next().await.0], ["x22", CAUGHT_UP]);
+}
+
+async fn change(cube: &TestHypercube, method: Method, path: &str, body: &str) -> Value {
+    let changed = send(cube.request(0, method, &format!("{TOPIC}{path}")).body(body.to_owned())).await;
+    assert!(changed.status < 300, "{}", changed.text());
+    changed.json()
+}
+
+/// Gives the key `k` a value in a partition, clearly later than the last one.
+async fn set_in(cube: &TestHypercube, partition: u16, value: &str) {
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    change(cube, Method::PUT, &format!("/keys/k?partition={partition}"), value).await;
+}
+
+/// Compares a read, a list and a watch with the value of the only key. A deleted key has the empty one.
+async fn assert_value(cube: &TestHypercube, expected: &str) {
+    let read = send(cube.get(1, &format!("{TOPIC}/keys/k"))).await.json();
+    let page = send(cube.get(2, &format!("{TOPIC}/keys"))).await.json();
+    let listed: String =
+        page["messages"].as_array().unwrap().iter().filter_map(|message| message["value"].as_str()).collect();
+    let mut watch = Watch::open(cube, "").await;
+    let mut watched = String::new();
+    while let (value, _) = watch.next().await
+        && value != CAUGHT_UP
+    {
+        watched = value;
+    }
+    assert_eq!([read["value"].as_str().unwrap_or_default(), &listed, &watched], [expected; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_has_its_newest_value_in_whichever_partition() {
+    let cube = TestHypercube::new(3).await;
+    for policy in ["compact", "delete"] {
+        change(
+            &cube,
+            Method::PUT,
+            "",
+            &json!({ "partitions": 3, "settings": { "cleanup.policy": policy } }).to_string(),
+        )
+        .await;
+        for partition in [2, 1, 0] {
+            set_in(&cube, partition, &format!("in {partition}")).await;
+            assert_value(&cube, &format!("in {partition}")).await;
+        }
+        let grown = change(&cube, Method::PATCH, "", r#"{"partitions": 7, "partitioner": "crc32"}"#).await;
+        assert_eq!(grown["settings"]["delete.retention.ms"].is_string(), policy == "compact");
+        assert_value(&cube, "in 0").await;
+        assert_eq!(change(&cube, Method::PUT, "/keys/k", "set").await["partition"], 0);
+        assert_value(&cube, "set").await;
+        set_in(&cube, 5, "in 5").await;
+        change(&cube, Method::DELETE, "/keys/k?partition=5", "").await;
+        assert_value(&cube, "").await;
+        change(&cube, Method::DELETE, "/keys/k", "").await;
+        for partition in 0..7 {
+            assert_eq!(send(cube.get(1, &format!("{TOPIC}/keys/k?partition={partition}"))).await.status, 404);
+        }
+        send(cube.request(0, Method::DELETE, TOPIC)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_finds_a_key_that_moves_to_a_partition_that_it_has_passed() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 2).await;
+    change(&cube, Method::PUT, "/keys/a?partition=1", "first").await;
+    set_in(&cube, 1, "old").await;
+    let first = send(cube.get(0, &format!("{TOPIC}/keys?limit=1"))).await.json();
+    set_in(&cube, 0, "new").await;
+    let second =
+        send(cube.get(0, &format!("{TOPIC}/keys?from={}", first["next"].as_str().unwrap()))).await.json();
+    assert_eq!((offsets(&second), &second["messages"][0]["value"]), (vec![0], &json!("new")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_learns_of_values_that_are_removed_without_a_tombstone() {
+    let cube = TestHypercube::new(1).await;
+    change(&cube, Method::PUT, "", r#"{"retention": {"age_ms": 86400000}}"#).await;
+    publish(&cube, "a b", 1).await;
+    let mut connected = Watch::open(&cube, "").await;
+    assert_eq!([connected.next().await.0, connected.next().await.0], ["a1", "b1"]);
+    let from = format!("from={}", connected.next().await.1.unwrap());
+    let mut resumed = Watch::open(&cube, &from).await;
+    assert_eq!(resumed.next().await.0, CAUGHT_UP);
+
+    change(&cube, Method::POST, "/purge", r#"{"before": "1", "partition": 0}"#).await;
+    assert_eq!(connected.next().await.0, "", "a tombstone");
+    assert_eq!(resumed.next().await.0, "deletions-missed");
+    assert_eq!(Watch::open(&cube, &from).await.next().await.0, "deletions-missed");
+    assert_eq!(Watch::open(&cube, "").await.response.headers()["hcube-deleted-offsets"], "1");
+    assert_eq!(Watch::resume(&cube, &from, 1).await.next().await.0, CAUGHT_UP);
+    publish(&cube, "c", 1).await;
+    assert_eq!(connected.next().await.0, "c1");
 }

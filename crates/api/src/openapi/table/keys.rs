@@ -2,9 +2,9 @@
 
 use http::Method;
 
-use super::super::endpoint::{Parameter, ParameterLocation, Route, of};
+use super::super::endpoint::{Parameter, ParameterLocation, RequestContent, Route, of};
 use super::super::operation::OperationId;
-use super::{ROUTING, in_path, in_topic, json_response, parameter, problems, row};
+use super::{ROUTING, binary, in_path, in_topic, json_response, parameter, problems, row};
 use crate::error::Code;
 use crate::keys::KeysPage;
 use crate::messages::{MessageBody, PublishAck};
@@ -12,6 +12,7 @@ use crate::{media, paths};
 
 const NAMED: [Code; 4] =
     [Code::InvalidName, Code::UnknownTopic, Code::UnknownPartition, Code::InvalidArgument];
+const WRITTEN: [Code; 3] = [Code::DiskFull, Code::PublishUnknown, Code::LimitReached];
 
 pub(super) fn rows() -> Vec<Route> {
     let query = |name, schema, doc| parameter(ParameterLocation::Query, name, schema, doc);
@@ -26,7 +27,7 @@ pub(super) fn rows() -> Vec<Route> {
         let partition = query(
             "partition",
             of::<u16>(),
-            "Partition of the key. Defaults to the one that the topic's partitioner chooses.",
+            "Only this partition. By default, the key is found in any partition.",
         );
         vec![
             in_topic(),
@@ -42,7 +43,8 @@ pub(super) fn rows() -> Vec<Route> {
         Route {
             description: "With `Accept: text/event-stream`, the response is a watch. It sends all stored messages with a matching key, then \
                           the event `caught-up`, then each new one. A message with the header `hcube-null-value` deletes its key. If a \
-                          watch falls behind by more than `delete.retention.ms`, it ends with the problem `offset-out-of-range` and the \
+                          watch may have missed a tombstone, or the removal of a value by retention or a purge, \
+                          it ends with the problem `offset-out-of-range` and the \
                           reason `deletions-missed`; the client then begins again with an empty table.",
             parameters: vec![
                 in_topic(),
@@ -58,6 +60,12 @@ pub(super) fn rows() -> Vec<Route> {
                     "limit",
                     of::<u32>(),
                     "Maximum number of messages in a page, 1 to 10000. Defaults to 1000.",
+                ),
+                parameter(
+                    ParameterLocation::Header,
+                    "Hcube-Deleted-Offsets",
+                    of::<u64>(),
+                    "To continue a watch: this header of its first response. Defaults to 0.",
                 ),
             ],
             responses: vec![page],
@@ -77,13 +85,28 @@ pub(super) fn rows() -> Vec<Route> {
             ..row(OperationId::GetKey, Method::GET, paths::KEY, "Read the current value of a key")
         },
         Route {
+            description: "Publishes the body as one message, with the headers of a publish. It goes to the partition of the key's newest \
+                          message, or to the one that the topic's partitioner chooses.",
+            parameters: key(),
+            request: Some(RequestContent { content: vec![(media::OCTET_STREAM, binary)], optional: true }),
+            responses: vec![json_response(200, "The value is stored.", of::<PublishAck>())],
+            problems: problems(&[
+                &NAMED,
+                &[Code::MessageTooLarge, Code::UnsupportedMediaType],
+                &WRITTEN,
+                &ROUTING,
+            ]),
+            ..row(OperationId::SetKey, Method::PUT, paths::KEY, "Set the value of a key")
+        },
+        Route {
+            description: "Each other partition in which the key has a value gets a tombstone too.",
             parameters: key(),
             responses: vec![json_response(
                 200,
                 "A message with a null value is stored, whether or not the key had a value.",
                 of::<PublishAck>(),
             )],
-            problems: problems(&[&NAMED, &[Code::DiskFull, Code::PublishUnknown], &ROUTING]),
+            problems: problems(&[&NAMED, &WRITTEN, &ROUTING]),
             ..row(OperationId::DeleteKey, Method::DELETE, paths::KEY, "Delete a key")
         },
     ]
