@@ -15,7 +15,7 @@ import { Poll } from "./poll.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 import { downNotice } from "./topic-heading.js";
-import { longWaiting, waitingNotice } from "./transactions.js";
+import { blockedLag, longWaiting, waitingNotice } from "./transactions.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
 /** @typedef {import("./types.d.ts").Delivery} Delivery */
@@ -132,7 +132,7 @@ function settingsText({ kind, order, lease_ms: lease = 0, attempts = 0 }) {
 /** @param {Details} read */
 function drawFigures({ group, samples, blockers }) {
   const { lag, without_commit: withoutCommit, dead: given } = group;
-  const { text, level } = catchUp(samples, { ...group, retrying: group.retrying || (group.kind === "kafka" ? 0 : blockers.length) }, longWaiting(group.topic));
+  const { text, level } = catchUp(samples, { ...group, retrying: group.retrying || (group.kind === "kafka" ? 0 : blockers.length) }, blockedLag(group.topic));
   /** @type {import("./parts.js").Figure[]} */
   const own = group.kind === "kafka" ? [["Members", counted(group.members ?? 0, "consumer")]]
     : [["Being processed", counted(group.in_flight, "message")], ["Wait for a retry", counted(group.retrying, "message")], ["Dead", counted(given, "message"), given > 0 ? "warning" : ""]];

@@ -7,7 +7,7 @@ import { catchUp } from "./lag.js";
 import { command, empty, notices, sparkline, unknown } from "./parts.js";
 import { address, groupAddress } from "./router.js";
 import { listFilter, listFilterField, table } from "./table.js";
-import { longWaiting } from "./transactions.js";
+import { blockedLag } from "./transactions.js";
 
 /** @typedef {import("./group-data.js").GroupRow} GroupRow */
 /** @typedef {import("./table.js").Column<GroupRow>} Column */
@@ -33,8 +33,8 @@ const COLUMNS = [
     !!withoutCommit && h("small", { class: "below" }, ` and ${count(withoutCommit)} without a commit`),
   ] }),
   measured({ title: "Oldest waits", isNumber: true, isMinor: true, value: ({ lag, lag_seconds: age }) => (lag > 0 ? age : 0), cell: ({ lag, lag_seconds: age }) => (lag > 0 ? duration(age) : "–") }),
-  measured({ title: "State", value: (group) => catchUp(group.samples, group, longWaiting(group.topic)).text, cell: (group) => {
-    const { text, level } = catchUp(group.samples, group, longWaiting(group.topic));
+  measured({ title: "State", value: (group) => catchUp(group.samples, group, blockedLag(group.topic)).text, cell: (group) => {
+    const { text, level } = catchUp(group.samples, group, blockedLag(group.topic));
     return h("span", { class: level }, text);
   } }),
   measured({ title: "Dead", isNumber: true, isMinor: true, value: ({ dead }) => dead, cell: ({ kind, dead }) => (kind === "kafka" ? "–" : h("span", { class: dead > 0 && "warning" }, count(dead))) }),

@@ -138,7 +138,7 @@ export function topicProblems(down, ofCluster) {
 
 /**
  * @param {Group[]} groups
- * @param {(topic: string) => number} [waitingIn] the messages behind transactions, which no consumer can get
+ * @param {(topic: string) => number} [waitingIn] the messages in and behind transactions, which no consumer can get
  * @returns {Problem[]}
  */
 export function groupProblems(groups, waitingIn = () => 0) {

@@ -34,7 +34,7 @@ export function addSample(samples, { lag, partitions, in_flight: inFlight, retry
  * Says when a group will have caught up, from its lag over the last half minute.
  * @param {Sample[]} samples the newest last
  * @param {Group} group
- * @param {number} [waiting] the messages of its topic behind transactions
+ * @param {number} [waiting] the messages of its topic in and behind transactions
  * @returns {{ text: string, level: "good" | "busy" | "warning" }}
  */
 export function catchUp(samples, { kind, lag, lag_seconds: age, in_flight: inFlight, retrying, order, members, without_commit: withoutCommit }, waiting = 0) {

@@ -47,7 +47,7 @@ export function messageStatus(list, { isStale, liveAddress, pause }) {
   return h("div", { class: "status" },
     hasStart(selection) ? [h("a", { class: "button", href: liveAddress }, "Back to live"), h("span", {}, `From ${start}, oldest first`)]
       : h("button", { type: "button", class: `live ${state}`, onclick: () => pause(!isPaused) }, h("span", { class: "light", "aria-hidden": "true" }), text),
-    isFiltered && read && h("span", { role: "status" }, `${count(rows.length)} found in ${count(read.scanned + arrived)} of ${read.isEstimate ? "about " : ""}${counted(read.total + arrived + skipped, "message")}`),
+    isFiltered && read && h("span", { role: "status" }, `${count(rows.length)} found in ${count(read.scanned + arrived)} of ${read.isEstimate ? "about " : ""}${counted(read.total + arrived + skipped + longWaiting(selection.topic, selection.partition), "message")}`),
     isFiltered && isLoading && read && h("button", { type: "button", onclick: () => list.stopSearch() }, "Stop"),
     isFiltered && !isLoading && list.hasMore && h("button", { type: "button", onclick: () => list.loadMore() }, "Search on"),
     skipped > 0 && h("span", { class: "warning" }, `${counted(skipped, "message")} skipped: too many at a time`),

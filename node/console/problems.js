@@ -4,7 +4,7 @@ import { cluster, disks, metrics, topics, transactions } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { clockProblems, clusterProblems, diskProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
-import { longWaiting } from "./transactions.js";
+import { blockedLag } from "./transactions.js";
 
 /** The problems of peers and slots come first. */
 export function problems() {
@@ -19,7 +19,7 @@ export function problems() {
     ...diskProblems(disks.current ?? []),
     ...clockProblems(metrics.current ?? "", state.reported_by),
     ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0),
-    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), longWaiting),
+    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), blockedLag),
   ];
 }
 

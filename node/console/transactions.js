@@ -6,6 +6,7 @@ import { ask } from "./dialogs.js";
 import { h } from "./dom.js";
 import { count, counted, duration, listed, plural } from "./format.js";
 import { refreshGroups } from "./group-data.js";
+import { hiddenMessages } from "./holes.js";
 import { may } from "./rights.js";
 import { address } from "./router.js";
 
@@ -36,6 +37,12 @@ export function longWaiting(name, only = null) {
     if (topic.at - since >= AGE_MIN_MS || openIn(name, partition).some(isOld)) sum += state.waiting;
   });
   return sum;
+}
+
+/** The part of a group's lag that it cannot get: the messages in and behind an old transaction. @param {string} name */
+export function blockedLag(name) {
+  const waiting = longWaiting(name);
+  return waiting > 0 || openIn(name, null).some(isOld) ? waiting + hiddenMessages("open", topics.value?.get(name)?.compaction) : 0;
 }
 
 /** @param {Transaction} transaction */

@@ -93,7 +93,7 @@ inPage("messages behind a transaction are counted and named, until it is aborted
   await dialog.getByText(waiting).waitFor();
   await page.keyboard.press("Escape");
   await page.goto(`${hypercube.url}#/groups`);
-  await page.getByRole("row", { name: /billing.*100.*transaction/ }).waitFor();
+  await page.getByRole("row", { name: /billing.*101.*transaction/ }).waitFor();
   await page.goto(`${hypercube.url}#/problems`);
   await page.getByRole("link", { name: "Show details" }).click();
   await page.getByRole("group", { name: "Messages" }).getByText("105", { exact: true }).waitFor();

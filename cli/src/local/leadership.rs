@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use hcube_api::cluster::{Cluster, MemberState, SlotPlacement};
+use hcube_api::cluster::{Cluster, MemberState};
+use hcube_api::label::Label;
 use hcube_core::ids::{Slot, Vertex};
 use hcube_local::fleet::Fleet;
 
@@ -51,7 +52,7 @@ pub async fn describe(fleet: &Fleet, stopped: Vertex, slots: &[Slot]) -> String 
 fn describe_leaders(cluster: &Cluster, slots: &[Slot]) -> String {
     let now = || cluster.slots.iter().filter(|slot| slots.contains(&slot.slot));
     let without = now().filter(|slot| slot.leader.is_none()).count();
-    let blocked = cluster.slots.iter().filter(|slot| lacks_majority(cluster, slot)).count();
+    let blocked = cluster.slots.iter().filter(|slot| slot.majority_down || slot.majority_lost).count();
     if blocked > 0 {
         return format!(
             "; {blocked} of {} slots cannot have a leader until more of their peers run",
@@ -72,18 +73,21 @@ fn describe_leaders(cluster: &Cluster, slots: &[Slot]) -> String {
     }
 }
 
-/// A slot can also lose its majority with a follower. Its leader still reports itself for a moment.
-fn lacks_majority(cluster: &Cluster, slot: &SlotPlacement) -> bool {
-    let down = cluster
-        .members
-        .iter()
-        .filter(|member| member.state == MemberState::Down && slot.replicas.contains(&member.label));
-    slot.majority_down || slot.majority_lost || 2 * down.count() > slot.replicas.len()
+/// Corrects a status with the peers that do not run. It may be cached, and a leader notices the loss of its followers later.
+fn mark_down(cluster: &mut Cluster, down: &[String]) {
+    let is_down = |label: &Label| down.iter().any(|down| down == label.as_str());
+    for slot in &mut cluster.slots {
+        slot.leader.take_if(|leader| is_down(leader));
+        slot.majority_down |=
+            2 * slot.replicas.iter().filter(|label| is_down(label)).count() >= slot.replicas.len();
+    }
 }
 
 async fn status(fleet: &Fleet) -> Option<Cluster> {
     let client = fleet.client().ok()?;
-    tokio::time::timeout(TIMEOUT, client.whole_cluster()).await.ok()?.ok()
+    let mut cluster = tokio::time::timeout(TIMEOUT, client.whole_cluster()).await.ok()?.ok()?;
+    mark_down(&mut cluster, &fleet.down_labels());
+    Some(cluster)
 }
 
 #[cfg(test)]
@@ -101,5 +105,19 @@ mod tests {
             assert!(describe_leaders(&blocked, &slots[..led]).contains("cannot"), "{led}");
         }
         assert!(describe_leaders(&cluster(), &slots[..1]).contains("another peer leads"));
+    }
+
+    #[test]
+    fn stopped_peers_count_although_the_status_is_older() {
+        let labels = [0, 1, 2].map(|vertex| Label::new(Vertex(vertex), 2));
+        for (down, expected) in
+            [(&["00"][..], (false, false)), (&["01"], (true, false)), (&["01", "10"], (true, true))]
+        {
+            let mut old = cluster();
+            old.slots[0].replicas = labels.to_vec();
+            old.slots[0].leader = Some(labels[0].clone());
+            mark_down(&mut old, &down.iter().map(ToString::to_string).collect::<Vec<_>>());
+            assert_eq!((old.slots[0].leader.is_some(), old.slots[0].majority_down), expected, "{down:?}");
+        }
     }
 }
