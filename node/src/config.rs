@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use hcube_core::{feature, text};
 use subtle::ConstantTimeEq;
 
+use crate::memory_shares as shares;
+
 /// Minimum length of a secret. Shorter ones could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 /// Maximum length of a secret.
@@ -127,11 +129,11 @@ impl Config {
     #[must_use]
     pub fn fit_memory(self, memory: usize) -> Self {
         Self {
-            request_bytes_max: self.request_bytes_max.min(memory / 16),
-            read_bytes_max: self.read_bytes_max.min(memory / 8),
-            group_bytes_max: self.group_bytes_max.min(memory / 8),
-            key_map_bytes: self.key_map_bytes.min(memory / 16),
-            link_bytes_max: self.link_bytes_max.min(memory / 16).max(LINK_BYTES_MIN),
+            request_bytes_max: self.request_bytes_max.min(shares::CORE_REQUESTS.of(memory)),
+            read_bytes_max: self.read_bytes_max.min(shares::READS.of(memory)),
+            group_bytes_max: self.group_bytes_max.min(shares::KAFKA_GROUPS.of(memory)),
+            key_map_bytes: self.key_map_bytes.min(shares::KEY_MAP.of(memory)),
+            link_bytes_max: self.link_bytes_max.min(shares::LINK.of(memory)).max(LINK_BYTES_MIN),
             ..self
         }
     }

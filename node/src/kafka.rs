@@ -10,6 +10,7 @@ mod cluster;
 mod connection;
 mod decoded_size;
 mod dispatch;
+mod entries;
 mod error;
 mod fetch;
 mod frame;

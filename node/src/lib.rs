@@ -23,6 +23,7 @@ mod inbox;
 mod kafka;
 mod links;
 mod memory_limit;
+mod memory_shares;
 mod metrics;
 mod node;
 mod own_addresses;

@@ -100,6 +100,9 @@ pub struct Args {
     /// Partitions of a topic that a Kafka client creates without a number, as `num.partitions` of Kafka
     #[arg(long, env = "HCUBE_KAFKA_PARTITIONS", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::PARTITIONS_MAX)))]
     pub kafka_partitions: u16,
+    /// The longest `transaction.timeout.ms` of Kafka producers, as `transaction.max.timeout.ms` of Kafka
+    #[arg(long, env = "HCUBE_TRANSACTION_MAX_TIMEOUT_MS", value_name = "MS", default_value_t = server::Config::default().transaction_timeout_ms_max, value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
+    pub transaction_max_timeout_ms: u32,
     /// Size of new log segments
     #[arg(long, env = "HCUBE_SEGMENT_BYTES", value_name = "BYTES", default_value_t = 64 << 20)]
     pub segment_bytes: u64,
@@ -162,6 +165,7 @@ impl Args {
             announced_address: self.announced_address.clone().filter(|address| !address.host().is_empty()),
             access,
             kafka_partitions: self.kafka_partitions,
+            transaction_timeout_ms_max: self.transaction_max_timeout_ms,
             ..server::Config::default()
         };
         Ok(match memory_limit::read() {
@@ -206,6 +210,7 @@ impl Args {
             ("HCUBE_ALLOWED_ORIGINS", list(&self.allowed_origin)),
             ("HCUBE_NO_CONSOLE", self.no_console.to_string()),
             ("HCUBE_KAFKA_PARTITIONS", self.kafka_partitions.to_string()),
+            ("HCUBE_TRANSACTION_MAX_TIMEOUT_MS", self.transaction_max_timeout_ms.to_string()),
             ("HCUBE_SEGMENT_BYTES", self.segment_bytes.to_string()),
             ("HCUBE_SHUTDOWN_DELAY_MS", self.shutdown_delay_ms.to_string()),
             ("HCUBE_LOG_JSON", self.log_json.to_string()),

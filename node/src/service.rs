@@ -32,6 +32,7 @@ pub(crate) mod read_cache;
 pub(crate) mod reader;
 pub(crate) mod ready;
 pub(crate) mod reported_leaders;
+pub(crate) mod response_memory;
 pub(crate) mod shared_hosts;
 pub(crate) mod subscription;
 #[cfg(test)]
@@ -52,6 +53,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::Node;
 use crate::auth::IssuerConfig;
+use crate::memory_shares as shares;
 use append::RoundRobin;
 use audit::AuditLog;
 use caller::AccessControl;
@@ -115,6 +117,8 @@ pub struct Config {
     pub publish: PublishLimits,
     /// Partitions of a topic that a Kafka client creates without a number.
     pub kafka_partitions: u16,
+    /// The longest timeout that a Kafka producer may give its transactions, in milliseconds.
+    pub transaction_timeout_ms_max: u32,
     /// How long a request waits for a leader and for its commit, in milliseconds.
     pub timeout_ms: u32,
 }
@@ -139,6 +143,7 @@ impl Default for Config {
             key_bytes_max: 1 << 30,
             publish: PublishLimits::default(),
             kafka_partitions: 1,
+            transaction_timeout_ms_max: 900_000,
             timeout_ms: 10_000,
         }
     }
@@ -157,14 +162,14 @@ impl Config {
     #[must_use]
     pub fn fit_memory(self, memory: usize) -> Self {
         Self {
-            connections_max: self.connections_max.min(memory / 16 / CONNECTION_BYTES),
+            connections_max: self.connections_max.min(shares::CONNECTIONS.of(memory) / CONNECTION_BYTES),
             subscribed_partitions_max: self
                 .subscribed_partitions_max
-                .min(memory / 16 / SUBSCRIBED_PARTITION_BYTES),
-            body_bytes_max: self.body_bytes_max.min(memory / 16),
-            response_bytes_max: self.response_bytes_max.min(memory / 16),
-            chunk_bytes_max: self.chunk_bytes_max.min(memory / 16),
-            key_bytes_max: self.key_bytes_max.min(memory / 8),
+                .min(shares::SUBSCRIPTIONS.of(memory) / SUBSCRIBED_PARTITION_BYTES),
+            body_bytes_max: self.body_bytes_max.min(shares::BODIES.of(memory)),
+            response_bytes_max: self.response_bytes_max.min(shares::RESPONSES.of(memory)),
+            chunk_bytes_max: self.chunk_bytes_max.min(shares::CHUNKS.of(memory)),
+            key_bytes_max: self.key_bytes_max.min(shares::KEY_INDEXES.of(memory)),
             ..self
         }
     }
@@ -223,12 +228,19 @@ impl Service {
             reported_leaders: reported_leaders::ReportedLeaders::default(),
             round_robin: RoundRobin::default(),
             atomic_ids: atomic::IdPool::default(),
-            feeds: Feeds::new(FOLLOWED_PARTITIONS_MAX, config.chunk_bytes_max),
+            feeds: Feeds::new(
+                FOLLOWED_PARTITIONS_MAX,
+                shares::FEEDS.beside(shares::CHUNKS, config.chunk_bytes_max),
+            ),
             read_cache: ReadCache::default(),
-            kafka_reads: KafkaReads::new(config.chunk_bytes_max / 2),
-            fetch_session_memory: Arc::new(Semaphore::new(config.response_bytes_max / 8)),
+            kafka_reads: KafkaReads::new(shares::KAFKA_READS.beside(shares::CHUNKS, config.chunk_bytes_max)),
+            fetch_session_memory: Arc::new(Semaphore::new(
+                shares::FETCH_SESSIONS.beside(shares::RESPONSES, config.response_bytes_max),
+            )),
             keys: keys::KeyIndexes::new(config.key_bytes_max),
-            work_memory: MemoryBudget::for_requests(config.body_bytes_max),
+            work_memory: MemoryBudget::for_requests(
+                shares::WORK.beside(shares::BODIES, config.body_bytes_max),
+            ),
             groups: GroupRegistry::default(),
             clients: ClientRegistry::default(),
             node,

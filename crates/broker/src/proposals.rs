@@ -10,6 +10,7 @@ use hcube_core::ids::{ProducerId, TopicId};
 use hcube_core::record::{Batch, BatchProducer};
 
 use crate::command::{PartitionId, SlotCommand};
+use crate::held::OffsetChanges;
 use crate::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
 use crate::transaction::{
     ProducerEpoch, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
@@ -32,6 +33,8 @@ pub struct Proposals {
     time_change: Option<u64>,
     /// The last change of each transaction in a partition, with the log index. `None` if it ends the transaction.
     transactions: BTreeMap<PartitionId, BTreeMap<TransactionalId, (u64, Option<JoinedTransaction>)>>,
+    /// The batches of partitions with held records, by log index.
+    offset_changes: BTreeMap<u64, (PartitionId, OffsetChanges)>,
 }
 
 /// A transaction that is open in a partition.
@@ -173,6 +176,25 @@ impl Proposals {
             && ids.any(|id| self.joined(slot, partition, id).is_some_and(|open| open.writer == writer))
     }
 
+    /// The transactions that pending commands begin in a partition, or whose records they hold.
+    pub fn opening(
+        &self,
+        partition: PartitionId,
+    ) -> impl Iterator<Item = (&TransactionalId, JoinedTransaction)> {
+        self.transactions
+            .get(&partition)
+            .into_iter()
+            .flatten()
+            .filter_map(|(id, (_, open))| Some((id, (*open)?)))
+    }
+
+    /// Removes the held offsets that pending batches replace.
+    pub fn remove_replaced(&self, partition: PartitionId, held: &mut Vec<bytes::Bytes>) {
+        for (_, changes) in self.offset_changes.values().filter(|(of, _)| *of == partition) {
+            changes.remove_from(held);
+        }
+    }
+
     fn change_transaction(
         &mut self,
         index: u64,
@@ -221,6 +243,11 @@ impl Proposals {
         }
         match (command, batch) {
             (SlotCommand::Publish { partition, base_offset, timestamp_ms, mark, .. }, Some(batch)) => {
+                if self.opening(*partition).any(|(_, open)| open.writer == ProducerId::NONE)
+                    || slot.partition(*partition).is_some_and(|state| state.holds_records())
+                {
+                    self.offset_changes.insert(index, (*partition, OffsetChanges::of(batch)));
+                }
                 match mark.as_deref() {
                     Some(TransactionMark::Begin(head)) => {
                         let open = JoinedTransaction::new(head, batch.producer().id);
@@ -290,6 +317,7 @@ impl Proposals {
         self.opened.retain(|_, proposed| *proposed > index);
         self.closed.retain(|_, proposed| *proposed > index);
         self.added.retain(|proposed, _| *proposed > index);
+        self.offset_changes.retain(|proposed, _| *proposed > index);
         self.transactions.retain(|_, all| {
             all.retain(|_, (proposed, _)| *proposed > index);
             !all.is_empty()

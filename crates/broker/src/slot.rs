@@ -13,6 +13,7 @@ pub mod partition;
 mod producers;
 pub mod progress;
 mod publishers;
+mod shares;
 mod snapshot;
 mod time;
 mod time_index;
@@ -256,7 +257,7 @@ impl SlotStateMachine {
         assert!(timestamp_ms >= self.timestamp_ms, "timestamps decrease");
         self.timestamp_ms = timestamp_ms;
         let before = partition.producers().len();
-        let bytes = mark.map(|_| partition.state_bytes());
+        let bytes = (mark.is_some() || partition.holds_records()).then(|| partition.state_bytes());
         partition.push_marked(&batch, timestamp_ms, index, mark);
         self.producers += partition.producers().len() - before;
         if let Some(before) = bytes {

@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::PartitionId;
 
-/// The longest timeout of a transaction in milliseconds, as in Kafka.
-pub const TIMEOUT_MS_MAX: u32 = 900_000;
 /// Bytes in the name of a transactional ID.
 pub const ID_BYTES_MAX: usize = 1_000;
 /// After this epoch, a producer gets a new number. Kafka's clients reserve the next one.
@@ -142,7 +140,9 @@ pub enum TransactionError {
     TooManyIds,
     #[error("too many open or recently aborted transactions in one slot; retry later")]
     TooManyOpen,
-    #[error("limit reached: the transaction has too many partitions or offsets; commit more often")]
+    #[error(
+        "limit reached: too many partitions or offsets in the open transactions of this client; commit more often"
+    )]
     TooLarge,
 }
 
@@ -199,6 +199,8 @@ pub enum TransactionCommand {
     Hold { partition: PartitionId, head: TransactionHead, time_ms: u64, batch: Bytes },
     /// Aborts held records.
     Discard { partition: PartitionId, id: TransactionalId },
+    /// Like `ForgetIdle`, for one tenant. From [`hcube_core::feature::TRANSACTION_SHARES`] on.
+    ForgetIdleOf { tenant: String, before_ms: u64 },
 }
 
 /// Which records a reader sees.

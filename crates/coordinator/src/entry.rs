@@ -8,7 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_broker::held::ChangedOffsets;
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Meta;
 use hcube_core::record::Record;
@@ -122,8 +124,8 @@ pub(crate) struct GroupEntry {
 
 /// The messages that commit offsets. A transaction appends them to the partition of the group.
 #[must_use]
-pub fn commit_records(id: &GroupId, commits: Vec<(TopicId, u16, Commit)>) -> Vec<Record> {
-    GroupEntry { commits, ..GroupEntry::default() }.into_records(id).collect()
+pub fn commit_records(id: &GroupId, commits: Vec<(TopicId, u16, Commit)>, feature_level: u32) -> Vec<Record> {
+    GroupEntry { commits, ..GroupEntry::default() }.into_requested_records(id, feature_level).collect()
 }
 
 /// The partitions in which one of [`commit_records`] commits an offset of this group.
@@ -140,12 +142,40 @@ pub fn committed_partitions(id: &GroupId, record: &Record) -> Vec<(TopicId, u16)
 impl GroupEntry {
     /// Messages with the same effect, of which each fits into a batch.
     pub fn into_records(self, id: &GroupId) -> impl Iterator<Item = Record> + use<> {
+        self.encode(id, false)
+    }
+
+    /// The same for the change of a client. It replaces the offsets that transactions hold.
+    pub fn into_requested_records(
+        self,
+        id: &GroupId,
+        feature_level: u32,
+    ) -> impl Iterator<Item = Record> + use<> {
+        self.encode(id, feature_level >= feature::ORDERED_OFFSETS)
+    }
+
+    fn encode(self, id: &GroupId, replaces_held: bool) -> impl Iterator<Item = Record> + use<> {
         let key = bytes::Bytes::from(id.to_string());
         self.split().into_iter().map(move |part| {
+            let mut record = Record { key: Some(key.clone()), ..Record::default() };
+            if replaces_held {
+                part.changed_offsets().write(&mut record);
+            }
             let value =
                 serde_json::to_vec(&Self { version: VERSION, ..part }).expect("entries can be encoded");
-            Record { key: Some(key.clone()), value: value.into(), ..Record::default() }
+            Record { value: value.into(), ..record }
         })
+    }
+
+    fn changed_offsets(&self) -> ChangedOffsets {
+        let committed = self.commits.iter().map(|(topic, partition, _)| (*topic, *partition));
+        ChangedOffsets {
+            is_all: self.deleted,
+            topics: self.deleted_topics.clone(),
+            partitions: committed.chain(self.deleted_commits.iter().copied()).collect(),
+            order: self.commits.first().map(|(.., commit)| commit.order),
+            ..ChangedOffsets::default()
+        }
     }
 
     /// # Errors
@@ -153,9 +183,12 @@ impl GroupEntry {
     pub fn from_record(record: &Record) -> Result<(GroupId, Self), String> {
         let key = std::str::from_utf8(record.key.as_deref().unwrap_or_default())
             .map_err(|error| error.to_string())?;
-        let entry: Self = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
+        let mut entry: Self = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
         if entry.version > VERSION {
             return Err(format!("it has version {}", entry.version));
+        }
+        if let Some(changed) = ChangedOffsets::of(record) {
+            entry.commits.retain(|(topic, partition, _)| changed.partitions.contains(&(*topic, *partition)));
         }
         Ok((GroupId::parse(key), entry))
     }
@@ -361,7 +394,7 @@ mod tests {
         let mut group = StoredGroup::default();
         group.apply(commit(7));
         let snapshot: Vec<_> = group.snapshot().into_records(&id).collect();
-        let transaction = commit_records(&id, commit(8).commits);
+        let transaction = commit_records(&id, commit(8).commits, feature::NEWEST);
         assert_eq!(committed_partitions(&id, &transaction[0]), [(TOPIC, 0)]);
         assert_eq!(committed_partitions(&GroupId::parse("other"), &transaction[0]), []);
         // The second one has read the log after its beginning was deleted.

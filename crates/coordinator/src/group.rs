@@ -160,8 +160,8 @@ impl CoordinatedGroup {
             }
             GroupRequest::DeleteOffsets(mut partitions) => {
                 let subscribed = self.subscribed(context, &partitions);
-                partitions
-                    .retain(|one| !subscribed.contains(&one.0) && self.stored.commits.contains_key(one));
+                // Also those without an offset, because a transaction may hold one.
+                partitions.retain(|one| !subscribed.contains(&one.0));
                 entry.deleted_commits = partitions;
                 Ok(GroupResponse::Subscribed(subscribed))
             }

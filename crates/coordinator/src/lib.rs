@@ -40,6 +40,11 @@ const TENANT_SHARES: usize = 4;
 /// This fraction of a limit is reserved for the members that exist already.
 const RESERVE_SHARES: usize = 8;
 
+/// The responses to inputs that arrive together may have this fraction of the memory, or the minimum. Beyond it, only small groups respond.
+const RESPONSE_SHARES: usize = 8;
+const RESPONSE_BYTES_MIN: usize = 8 << 20;
+const SMALL_GROUP_BYTES: usize = 16 << 10;
+
 /// Settings of a coordinator.
 #[derive(Debug, Clone, Copy)]
 pub struct Config {
@@ -64,6 +69,8 @@ pub struct Coordinator {
     now: Duration,
     last_input_ms: u64,
     outputs: Vec<CoordinatorOutput>,
+    /// The size of the responses in `outputs`.
+    response_bytes: usize,
     warnings: Vec<CoordinatorWarning>,
 }
 
@@ -93,6 +100,7 @@ impl Coordinator {
             }
             self.with_partition(meta, partition, PartitionGroups::flush);
         }
+        self.response_bytes = 0;
         std::mem::take(&mut self.outputs)
     }
 
@@ -135,6 +143,14 @@ impl Coordinator {
     }
 
     fn serve(&mut self, meta: &Meta, partition: u16, number: u64, call: GroupCall) {
+        if self.response_bytes > RESPONSE_BYTES_MIN.max(self.config.bytes_max / RESPONSE_SHARES)
+            && self
+                .partitions
+                .get(&partition)
+                .is_some_and(|groups| groups.shown_bytes(&call) > SMALL_GROUP_BYTES)
+        {
+            return self.outputs.push(request::respond(number, &Err(GroupError::Unavailable)));
+        }
         let headroom = self.headroom(&call.group);
         self.with_partition(meta, partition, |groups, turn| groups.request(turn, number, call, headroom));
     }
@@ -156,7 +172,13 @@ impl Coordinator {
     ) {
         let Self { partitions, now, outputs, warnings, .. } = self;
         if let Some(groups) = partitions.get_mut(&partition) {
+            let before = outputs.len();
             run(groups, &mut CoordinatorTurn { now: *now, meta, outputs, warnings });
+            for output in &outputs[before..] {
+                if let CoordinatorOutput::Respond { body, .. } = output {
+                    self.response_bytes += body.len();
+                }
+            }
         }
     }
 }

@@ -113,6 +113,18 @@ impl PartitionGroups {
         stored + self.queued.bytes + self.in_flight.bytes
     }
 
+    /// The memory of what the response to a call may show.
+    pub fn shown_bytes(&self, GroupCall { group: id, request, .. }: &GroupCall) -> usize {
+        match request {
+            GroupRequest::List { .. } => self.bytes(Some(id.tenant()).filter(|_| !id.scope.is_empty())),
+            GroupRequest::Offsets(_)
+            | GroupRequest::Describe
+            | GroupRequest::Join { .. }
+            | GroupRequest::Sync(_) => self.groups.get(id).map_or(0, |group| group.stored.bytes(id)),
+            _ => 0,
+        }
+    }
+
     pub fn request(
         &mut self,
         turn: &mut CoordinatorTurn<'_>,
@@ -179,7 +191,9 @@ impl PartitionGroups {
                 let position = self.reserved.iter().position(|reserved| *reserved == hash);
                 *is_new |= position.and_then(|position| self.reserved.remove(position)).is_some();
             }
-            GroupRequest::Commit(_) if self.queued.bytes > QUEUED_BYTES_MAX => {
+            GroupRequest::Commit(_) | GroupRequest::DeleteOffsets(_)
+                if self.queued.bytes > QUEUED_BYTES_MAX =>
+            {
                 return respond_now(Err(GroupError::Unavailable));
             }
             _ => {}
@@ -201,8 +215,9 @@ impl PartitionGroups {
         let has_entry = entry != GroupEntry::default();
         self.queued.bytes += member_bytes(group).saturating_sub(bytes);
         if has_entry {
-            let records =
-                entry.into_records(&id).inspect(|record| self.queued.bytes += record.encoded_bytes());
+            let records = entry
+                .into_requested_records(&id, turn.meta.feature_level)
+                .inspect(|record| self.queued.bytes += record.encoded_bytes());
             self.queued.records.extend(records);
         }
         if has_changed {

@@ -127,11 +127,13 @@ pub enum Failpoint {
     LateAbortForgotten,
     /// A coordinator commits transactions during a pause.
     CommitDuringPause,
+    /// A transaction commits offsets that an append in flight has replaced.
+    ReplacedOffsetsCommitted,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 60] = [
+    pub const ALL: [Self; 61] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -189,6 +191,7 @@ impl Failpoint {
         Self::TimeoutKeepsEpoch,
         Self::PreviousProducerForgotten,
         Self::CommitDuringPause,
+        Self::ReplacedOffsetsCommitted,
         Self::EarlierLoadIgnored,
         Self::PinnedSegmentsNotErased,
         Self::LateAbortForgotten,

@@ -36,6 +36,9 @@ use crate::service::ready::{self, check_member};
 /// Size of a form with a token, which is read before its sender is known.
 const FORM_BYTES_MAX: usize = 16 << 10;
 
+/// Memory of the request to the leader of a partition, and of its result.
+const VISIT_BYTES: usize = 1 << 10;
+
 /// The encoded OpenAPI document.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| response::json_line(&document(Port::Client)).into());
 
@@ -133,15 +136,43 @@ async fn respond(
     }
     let session = service.admit(bearer(&parts.headers), client).await?;
     *caller = Some(session.caller);
-    let broker = session.broker?;
+    let mut broker = session.broker?;
     if operation == OperationId::PublishStream {
         let request = session.resources.connection;
         return Ok(publish_stream::upgrade(service, connection, broker, request, &parts)?);
     }
     let is_safe = parts.method.is_safe();
+    let has_messages = matches!(operation, OperationId::Publish | OperationId::Pull | OperationId::PullGroup);
+    let draft = (!has_messages).then(|| broker.begin_response(&client.limits.response_memory));
+    if visits_partitions(operation) {
+        let partitions = broker.handle.meta().topic(&names[0]).map_or(0, |topic| topic.partitions);
+        broker.memory.add(VISIT_BYTES * usize::from(partitions))?;
+    }
     let context = RequestContext { service, connection: client, broker, parts, names };
     let response = dispatch(operation, context, body).await?;
+    drop(draft);
     Ok(with_resources(response, client, session.resources, is_safe)?)
+}
+
+/// Whether an operation sends a request for each partition of the topic in its path.
+fn visits_partitions(operation: OperationId) -> bool {
+    use OperationId as O;
+    matches!(
+        operation,
+        O::DescribeTopic
+            | O::MeasureTopic
+            | O::PurgeTopic
+            | O::ListGroups
+            | O::DescribeGroup
+            | O::PutGroup
+            | O::ResetGroup
+            | O::ListDeliveries
+            | O::ListDead
+            | O::RetryDead
+            | O::DiscardDead
+            | O::DescribeKafkaGroup
+            | O::ResetKafkaGroup
+    )
 }
 
 /// Serves the operations that need no token and must work under overload and outside of a hypercube.

@@ -30,6 +30,8 @@ use crate::service::cut;
 
 /// Bytes of the names in the request for a cut.
 const CUT_BYTES_MAX: usize = 4 << 20;
+/// Memory of such a name, without its text.
+const NAME_BYTES: usize = 64;
 /// Transactions in a list.
 const LISTED_MAX: usize = 1_000;
 /// How long a list waits for the leader of a slot, in milliseconds.
@@ -120,6 +122,7 @@ pub(super) async fn take_cut(
     body: RequestBody,
 ) -> Result<Response, ServeError> {
     let body = context.read(body, CUT_BYTES_MAX, Code::BatchTooLarge).await?;
+    context.broker.memory.add(NAME_BYTES * body.bytes.split(|byte| *byte == b',').count())?;
     let request: CutRequest = json::from_slice(&body.bytes)?;
     Ok(respond(&context.broker, &cut::take(&context.broker, &request.topics).await?))
 }

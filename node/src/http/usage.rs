@@ -95,7 +95,7 @@ async fn in_partition(client: &GroupClient, partition: u16) -> Result<Vec<OpenDe
         delivery
     };
     let request = Request::OpenRuns { topic: topic_ref(&client.topic), partition, group: client.group.id };
-    match client.broker.request(request).await?.answer {
+    match client.broker.request_list(request).await?.answer {
         Answer::OpenRuns(runs) => Ok(runs.into_iter().map(delivery).collect()),
         other => Err(unexpected_answer(&other)),
     }

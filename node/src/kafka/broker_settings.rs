@@ -73,7 +73,7 @@ pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting
         ("offsets.topic.replication.factor", int, replicas.to_string()),
         ("process.roles", List(&[]), "broker,controller".to_owned()),
         ("socket.request.max.bytes", int, REQUEST_BYTES_MAX.to_string()),
-        ("transaction.max.timeout.ms", int, hcube_broker::transaction::TIMEOUT_MS_MAX.to_string()),
+        ("transaction.max.timeout.ms", int, context.service.config.transaction_timeout_ms_max.to_string()),
     ];
     let own =
         own.into_iter().map(|(name, kind, value)| DescribedSetting { name, kind, value, is_default: true });

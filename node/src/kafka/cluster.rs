@@ -1,6 +1,6 @@
 //! Describes the hypercube: its peers as brokers, and where partitions are.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 
@@ -26,6 +26,7 @@ use crate::service::caller::TopicAccess;
 use crate::service::cluster_view::ClusterView;
 use crate::service::connection::SharedAddress;
 use crate::service::member_status::MemberStates;
+use crate::service::response_memory::PARTITION_BYTES;
 
 /// The kinds of a coordinator's key: the name of a consumer group, and a transactional ID.
 const GROUP: i8 = 0;
@@ -219,8 +220,13 @@ async fn transaction_coordinator(
     found.ok_or_else(|| unavailable("the coordinator has no address"))
 }
 
-/// `topics` is `None` for all of them.
-pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData) -> MetadataResponseData {
+/// `topics` is `None` for all of them, or empty in the first version.
+pub(super) async fn metadata(
+    context: KafkaContext,
+    mut request: MetadataRequestData,
+    version: i16,
+) -> MetadataResponseData {
+    request.topics.take_if(|topics| version == 0 && topics.is_empty());
     let names_leaders =
         context.shared_address.is_none() && request.topics.as_ref().is_none_or(|all| !all.is_empty());
     let reported_leaders = if names_leaders {
@@ -230,11 +236,7 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
     };
     let brokers = Brokers { reported_leaders, ..Brokers::new(&context) };
     let mut topics: Vec<_> = match request.topics {
-        Some(mut wanted) => {
-            let mut seen = HashSet::new();
-            wanted.retain(|topic| {
-                seen.insert((topic.topic_id, topic.name.clone().filter(|_| topic.topic_id.is_nil())))
-            });
+        Some(wanted) => {
             let mut topics = Vec::with_capacity(wanted.len());
             for topic in wanted {
                 topics.push(find_topic(&context, &brokers, topic, request.allow_auto_topic_creation).await);
@@ -247,7 +249,7 @@ pub(super) async fn metadata(context: KafkaContext, request: MetadataRequestData
                 let target = view.meta.target_topic(&topic.name);
                 context.broker.caller.check(&view.meta.access, TopicAccess::Describe, target).is_ok()
             });
-            visible.map(|topic| describe_topic(&brokers, topic)).collect()
+            visible.map(|topic| describe_topic(&context, &brokers, topic)).collect()
         }
     };
     if request.include_topic_authorized_operations {
@@ -277,7 +279,7 @@ async fn find_topic(
 ) -> MetadataResponseTopic {
     let key = TopicKey::new(wanted.name.clone().unwrap_or_default(), wanted.topic_id);
     match try_find(context, &key, may_create).await {
-        Ok(topic) => describe_topic(brokers, &topic),
+        Ok(topic) => describe_topic(context, brokers, &topic),
         Err(error) => {
             let code = error.code(|problem| error::code_or(problem, ErrorCode::LeaderNotAvailable));
             MetadataResponseTopic::default()
@@ -307,7 +309,16 @@ async fn try_find(
     }
 }
 
-fn describe_topic(brokers: &Brokers<'_>, topic: &Topic) -> MetadataResponseTopic {
+fn describe_topic(context: &KafkaContext, brokers: &Brokers<'_>, topic: &Topic) -> MetadataResponseTopic {
+    let described = MetadataResponseTopic::default()
+        .with_name(Some(topic.name.to_string().into()))
+        .with_topic_id(uuid(topic.id))
+        // Consumers of all topics leave it out.
+        .with_is_internal(topic.name.as_str() == KAFKA_GROUPS)
+        .with_topic_authorized_operations(NO_OPERATIONS);
+    if let Err(problem) = context.broker.memory.add(PARTITION_BYTES * usize::from(topic.partitions)) {
+        return described.with_error_code(error::code_or(&problem, ErrorCode::LeaderNotAvailable));
+    }
     let view = &brokers.view;
     let partitions = (0..topic.partitions).map(|partition| {
         let shard = slot_of(&topic.name, partition, view.meta.slots).into();
@@ -331,11 +342,5 @@ fn describe_topic(brokers: &Brokers<'_>, topic: &Topic) -> MetadataResponseTopic
             .with_isr_nodes(ids(|is_down| !is_down))
             .with_offline_replicas(ids(|is_down| is_down))
     });
-    MetadataResponseTopic::default()
-        .with_name(Some(topic.name.to_string().into()))
-        .with_topic_id(uuid(topic.id))
-        // Consumers of all topics leave it out.
-        .with_is_internal(topic.name.as_str() == KAFKA_GROUPS)
-        .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(NO_OPERATIONS)
+    described.with_partitions(partitions.collect())
 }

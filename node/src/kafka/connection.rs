@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::decoded_size;
+use super::error::Unanswered;
 use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
@@ -58,7 +59,7 @@ struct Reply {
     parts: Vec<Bytes>,
     /// Whether no further request is read.
     is_last: bool,
-    _resources: Option<(RequestResources, Reservation)>,
+    _resources: Option<RequestResources>,
 }
 
 impl Reply {
@@ -208,7 +209,7 @@ impl KafkaConnection {
         let admitted = login.admit().await;
         let Session { broker, mut resources, .. } =
             admitted.map_err(|problem| self.refuse(&mut request, problem))?;
-        let context = KafkaContext {
+        let mut context = KafkaContext {
             service: Arc::clone(&self.service),
             broker: broker.map_err(|problem| self.refuse(&mut request, problem))?,
             client: self.client.remote,
@@ -233,6 +234,9 @@ impl KafkaConnection {
             _ => None,
         };
         let consumer = (request.key == ApiKey::Fetch).then(|| Arc::clone(consumer));
+        let has_records = upload.is_some() || consumer.is_some();
+        let draft =
+            (!has_records).then(|| context.broker.begin_response(&self.client.limits.response_memory));
         let turns = has_turn(request.key).then(|| Arc::clone(turns));
         Ok(Box::pin(async move {
             let service = Arc::clone(&context.service);
@@ -249,16 +253,18 @@ impl KafkaConnection {
                         Some(consumer) => consumer.fetch(&mut request, &context, &mut resources.memory).await,
                         None => request.serve(context).await.map(|bytes| vec![bytes]),
                     };
-                    parts.map_err(|error| {
-                        request.outcome.fail(Code::InvalidArgument.status().as_u16());
-                        io::Error::other(error)
+                    parts.map_err(|Unanswered(problem)| {
+                        request.outcome.fail(problem.status);
+                        refused(problem)
                     })
                 }
             };
+            resources.memory.grow_unchecked(served.iter().flatten().map(Bytes::len).sum());
+            drop((draft, memory));
             request.finish(&service, client, Some(&broker.caller));
             let is_last = is_last(&request, &broker, is_shared)?;
             resources.memory = resources.memory.waiting_for_client();
-            Ok(Reply { parts: served?, is_last, _resources: Some((resources, memory)) })
+            Ok(Reply { parts: served?, is_last, _resources: Some(resources) })
         }))
     }
 

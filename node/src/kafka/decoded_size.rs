@@ -21,6 +21,11 @@ pub(super) fn estimate(key: ApiKey, version: i16, body: &Bytes) -> usize {
     RATIO * (body.len() - records.unwrap_or_default()).saturating_sub(SMALL_BYTES)
 }
 
+/// The bytes that [`estimate`] leaves out. They count for the response, so that uploads cannot keep out small requests.
+pub(super) fn of_beginning(body: &Bytes) -> usize {
+    RATIO * body.len().min(SMALL_BYTES)
+}
+
 /// The size of all batches in a `Produce` request, which are not decoded. `None` if it is malformed.
 fn record_bytes(body: &mut Bytes, version: i16) -> Option<usize> {
     let is_compact = version >= 9;

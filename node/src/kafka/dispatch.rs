@@ -19,6 +19,9 @@ use kacrab_protocol::generated::{
     SyncGroupRequestData, TxnOffsetCommitRequestData,
 };
 
+use super::decoded_size;
+use super::entries::RequestEntries as _;
+use super::error::Unanswered;
 use super::groups::{self, admin, classic, consumer};
 use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
@@ -31,27 +34,23 @@ impl KafkaRequest {
     /// Serves all requests except `Produce`, `Fetch` and those that concern the connection itself.
     ///
     /// # Errors
-    /// If the request is malformed.
-    pub async fn serve(&mut self, context: KafkaContext) -> kacrab_protocol::Result<Bytes> {
+    /// If the request is malformed, or has more entries than there is memory for.
+    pub async fn serve(&mut self, context: KafkaContext) -> Result<Bytes, Unanswered> {
         /// Reads the request, calls the function and encodes its result. A field in braces has the group of the request.
         /// Without the boxes, all handlers would become one function, which compiles slowly.
         macro_rules! serve {
             ($request:ident $({ $group:ident })?, $serve:expr $(, $version:expr)?) => {{
-                let request = $request::read(&mut self.body, self.version)?;
+                let mut request = $request::read(&mut self.body, self.version)?;
+                context.broker.memory.add(request.prepare())?;
                 $(self.outcome.group = request.$group.clone();)?
                 let response = $serve(context, request $(, $version)?).boxed().await;
-                self.respond(response)
+                Ok(self.respond(response)?)
             }};
         }
+        context.broker.memory.add(decoded_size::of_beginning(&self.body))?;
         match self.key {
             ApiKey::ListOffsets => serve!(ListOffsetsRequestData, offsets::list),
-            ApiKey::Metadata => {
-                let request = MetadataRequestData::read(&mut self.body, self.version)?;
-                let all = self.version == 0 && request.topics.as_ref().is_some_and(Vec::is_empty);
-                let request = if all { request.with_topics(None) } else { request };
-                let response = cluster::metadata(context, request).boxed().await;
-                self.respond(response)
-            }
+            ApiKey::Metadata => serve!(MetadataRequestData, cluster::metadata, self.version),
             ApiKey::CreateTopics => serve!(CreateTopicsRequestData, topics::create),
             ApiKey::DeleteTopics => serve!(DeleteTopicsRequestData, topics::delete),
             ApiKey::DeleteRecords => serve!(DeleteRecordsRequestData, offsets::delete_records),

@@ -11,6 +11,22 @@ use crate::service::error::{TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
 
+/// Why a request gets no response. Kafka has no error for a whole request, so its connection is closed.
+#[derive(Debug)]
+pub(super) struct Unanswered(pub Problem);
+
+impl From<Problem> for Unanswered {
+    fn from(problem: Problem) -> Self {
+        Self(problem)
+    }
+}
+
+impl From<kacrab_protocol::ProtocolError> for Unanswered {
+    fn from(error: kacrab_protocol::ProtocolError) -> Self {
+        Self(Problem::invalid(error.to_string()))
+    }
+}
+
 /// Why a part of a request has failed.
 #[derive(Debug, Clone)]
 pub(super) enum KafkaError {

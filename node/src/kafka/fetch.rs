@@ -14,7 +14,7 @@ use hcube_broker::ProbeMode;
 use kacrab_protocol::generated::fetch_request::FetchRequestData;
 use tokio::sync::Mutex;
 
-use super::error::read_code;
+use super::error::{Unanswered, read_code};
 use super::names::existing_partition;
 use super::read_replica::ReplicaChoice;
 use super::request::{KafkaContext, KafkaRequest};
@@ -30,6 +30,9 @@ use session::{FetchSession, SessionSlot};
 
 /// Bytes of a response at most, whatever the client asks for.
 pub(super) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+/// Memory of a topic or partition while it is fetched. That of the first ones belongs to the connection.
+const ENTRY_BYTES: usize = 256;
+const UNCOUNTED_ENTRIES: usize = 256;
 /// How long a consumer waits for `fetch.min.bytes` at most.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -41,19 +44,22 @@ impl ConsumerConnection {
     /// Returns the parts of the response. `memory` is that of the response.
     ///
     /// # Errors
-    /// If the request is malformed.
+    /// If the request is malformed, or has more partitions than there is memory for.
     pub async fn fetch(
         &self,
         request: &mut KafkaRequest,
         context: &KafkaContext,
         memory: &mut Reservation,
-    ) -> kacrab_protocol::Result<Vec<Bytes>> {
-        let body = FetchRequestData::read(&mut request.body, request.version)?;
+    ) -> Result<Vec<Bytes>, Unanswered> {
         let (slot, polls) = &mut *self.0.lock().await;
+        let body = FetchRequestData::read(&mut request.body, request.version)?;
+        let entries: usize = body.topics.iter().map(|topic| 1 + topic.partitions.len()).sum();
+        let mut planned = memory.sibling();
+        planned.grow(ENTRY_BYTES * entries.saturating_sub(UNCOUNTED_ENTRIES))?;
         let has_topic_ids = request.version >= TOPIC_ID_VERSION;
         let mut session = match slot.take(&body, has_topic_ids, &context.service.fetch_session_memory) {
             Ok(session) => session,
-            Err(code) => return response::encode(request, Err(code), &[]),
+            Err(code) => return Ok(response::encode(request, Err(code), &[])?),
         };
         let (reader, decided) = plan(context, &body, &session).await;
         let mut read =
@@ -62,7 +68,7 @@ impl ConsumerConnection {
         let topics = changes(&mut session, fetched);
         let parts = response::encode(request, Ok(session.id), &topics);
         slot.put(session);
-        parts
+        Ok(parts?)
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use hcube_api::Code;
+use hcube_api::keys::has_reason;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
 use kacrab_protocol::KafkaString;
@@ -20,6 +21,7 @@ use tokio::time::sleep;
 use super::request::{ClientPresence, KafkaContext};
 use crate::service::kafka_groups::CoordinatorError;
 use crate::service::phase::closed;
+use crate::service::response_memory::RESPONSE_TOO_LARGE;
 
 /// How often a request is repeated while this peer is overloaded.
 const RETRIES_MAX: u32 = 3;
@@ -70,6 +72,7 @@ fn failure(result: Result<GroupResponse, CoordinatorError>) -> CoordinatorError 
 pub(super) fn code(error: &CoordinatorError) -> i16 {
     let code = match error {
         CoordinatorError::Service(problem) => match problem.code {
+            _ if has_reason(problem, RESPONSE_TOO_LARGE) => ErrorCode::PolicyViolation,
             Code::InvalidName => ErrorCode::InvalidGroupId,
             Code::Forbidden | Code::Unauthorized => ErrorCode::GroupAuthorizationFailed,
             Code::InvalidArgument => ErrorCode::InvalidRequest,

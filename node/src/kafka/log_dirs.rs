@@ -16,6 +16,7 @@ use super::request::KafkaContext;
 use crate::service::broker::topic_ref;
 use crate::service::caller::TopicAccess;
 use crate::service::reader::partitions::CONCURRENCY;
+use crate::service::response_memory::PARTITION_BYTES;
 
 /// Lists the partitions with a replica on this peer. Those without a leader are left out.
 pub(super) async fn describe(
@@ -44,7 +45,7 @@ pub(super) async fn describe(
         {
             continue;
         }
-        let mut sizes = Vec::new();
+        let mut partitions = Vec::new();
         for partition in 0..topic.partitions {
             let is_wanted = wanted.as_ref().is_none_or(|wanted| {
                 wanted.get(topic.name.as_str()).is_some_and(|it| it.contains(&partition.into()))
@@ -52,9 +53,13 @@ pub(super) async fn describe(
             if is_wanted
                 && meta.placement_of(slot_of(&topic.name, partition, meta.slots).into()).is_some_and(is_here)
             {
-                sizes.push(size(&context, &topic, partition));
+                partitions.push(partition);
             }
         }
+        if let Err(problem) = context.broker.memory.add(PARTITION_BYTES * partitions.len()) {
+            return DescribeLogDirsResponseData::default().with_error_code(super::error::code(&problem));
+        }
+        let sizes = partitions.into_iter().map(|partition| size(&context, &topic, partition));
         let sizes: Vec<_> = stream::iter(sizes).buffered(CONCURRENCY).collect().await;
         if !sizes.is_empty() {
             let named = DescribeLogDirsTopic::default().with_name(topic.name.to_string().into());

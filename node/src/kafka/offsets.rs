@@ -63,7 +63,6 @@ pub(super) async fn list(context: KafkaContext, request: ListOffsetsRequestData)
                 }
             }
         });
-        let lookups: Vec<_> = lookups.collect();
         let partitions = futures_util::stream::iter(lookups).buffered(concurrency).collect().await;
         topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }

@@ -147,12 +147,10 @@ impl ProducerConnection {
         let has_sequence = producer.id != ProducerId::NONE;
         let open = has_sequence
             .then(|| self.open_batches().arrived(&partition, producer, sent.records_count(), now_ms));
-        // With KIP-890, each transaction begins at sequence 0, and its producer does not expire.
-        let may_begin =
-            open.is_some_and(|batch| batch.may_begin) && !(sent.is_transactional() && transactional.joins);
+        let is_earliest = open.is_some_and(|batch| batch.may_begin);
         let appended = match target {
             Ok(target) => {
-                self.append(broker, target, index, (producer, sent), may_begin, transactional).await
+                self.append(broker, target, index, (producer, sent), is_earliest, transactional).await
             }
             Err(problem) => Err(problem.clone()),
         };
@@ -181,10 +179,12 @@ impl ProducerConnection {
         (topic, settings): &Target,
         index: i32,
         (producer, sent): (BatchProducer, KafkaBatch),
-        may_begin: bool,
+        is_earliest: bool,
         transactional: Transactional<'_>,
     ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, KafkaError> {
         let partition = existing_partition(topic, index)?;
+        // With KIP-890, each transaction begins at sequence 0, and its producer does not expire.
+        let may_begin = is_earliest && !(sent.is_transactional() && transactional.joins);
         let transaction = transactional.of(broker, topic, &sent).await?;
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;
         announce_strays(broker, topic, partition, &batch).await?;
@@ -204,7 +204,11 @@ impl ProducerConnection {
                 Err(problem) if error::code(&problem) != i16::from(ErrorCode::UnknownProducerId) => {
                     refuse(index, &problem.into())
                 }
-                Err(_) if !may_begin => refuse_successor(index),
+                Err(_) if !is_earliest => refuse_successor(index),
+                Err(_) if !may_begin => {
+                    let detail = "the partition lacks the earlier batches of this transaction";
+                    refuse(index, &Problem::new(Code::SequenceGap, detail).into())
+                }
                 // The leader has an older version. The Java client only takes a new epoch if it knows where the log begins.
                 Err(problem) => {
                     let log_start = Box::pin(log_start(&broker, &topic, partition)).await;
@@ -270,7 +274,7 @@ pub(super) async fn init_producer(
     version: i16,
 ) -> InitProducerIdResponseData {
     if let Some(id) = &request.transactional_id {
-        return transactions::init(&context.broker, id, &request, version).await;
+        return transactions::init(&context, id, &request, version).await;
     }
     let response = InitProducerIdResponseData::default();
     match request.producer_epoch.checked_add(1) {

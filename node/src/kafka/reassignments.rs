@@ -12,6 +12,7 @@ use kacrab_protocol::generated::{
 
 use super::request::KafkaContext;
 use crate::service::caller::TopicAccess;
+use crate::service::response_memory::PARTITION_BYTES;
 
 pub(super) async fn list(
     context: KafkaContext,
@@ -46,6 +47,12 @@ pub(super) async fn list(
             Some(reassignment(placement, id_of)?.with_partition_index(partition.into()))
         });
         let moving: Vec<_> = moving.collect();
+        if let Err(problem) = context.broker.memory.add(PARTITION_BYTES * moving.len()) {
+            return response
+                .with_topics(Vec::new())
+                .with_error_code(super::error::code(&problem))
+                .with_error_message(super::error::message(&problem));
+        }
         if !moving.is_empty() {
             response.topics.push(
                 OngoingTopicReassignment::default()

@@ -49,8 +49,12 @@ pub(super) async fn describe(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
-        results.push(match described {
-            Ok(settings) => result.with_configs(settings.into_iter().filter(is_wanted).map(encode).collect()),
+        let configs = described.and_then(|settings| {
+            let configs: Vec<_> = settings.into_iter().filter(is_wanted).map(encode).collect();
+            context.broker.memory.add(size_of_val(&configs[..])).map(|()| configs)
+        });
+        results.push(match configs {
+            Ok(configs) => result.with_configs(configs),
             Err(problem) => {
                 result.with_error_code(error::code(&problem)).with_error_message(error::message(&problem))
             }
@@ -63,6 +67,7 @@ async fn settings_of(
     context: &KafkaContext,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Problem> {
+    context.broker.memory.check()?;
     match resource.resource_type {
         TOPIC => {
             let name = parse_name(&resource.resource_name)?;

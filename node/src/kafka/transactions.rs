@@ -4,8 +4,7 @@ pub(super) mod admin;
 
 use hcube_api::{Code, Problem};
 use hcube_broker::transaction::{
-    Isolation, Participant, ProducerEpoch, TIMEOUT_MS_MAX, TransactionAnswer, TransactionChange,
-    TransactionRef,
+    Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef,
 };
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddOffsetsToTxnResponseData, AddPartitionsToTxnPartitionResult,
@@ -74,14 +73,15 @@ fn numbers(answer: Option<&TransactionAnswer>) -> (i64, i16) {
 }
 
 pub(super) async fn init(
-    broker: &BrokerClient,
+    KafkaContext { broker, service, .. }: &KafkaContext,
     id: &KafkaString,
     request: &InitProducerIdRequestData,
     version: i16,
 ) -> InitProducerIdResponseData {
+    let allowed_ms = 1..=service.config.transaction_timeout_ms_max;
     let result = async {
         let timeout_ms =
-            u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| (1..=TIMEOUT_MS_MAX).contains(ms));
+            u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| allowed_ms.contains(ms));
         let timeout_ms = timeout_ms.ok_or(i16::from(ErrorCode::InvalidTransactionTimeout))?;
         let refused = |problem| code(&problem, version >= INIT_FENCED_VERSION);
         let TransactionRef { id, producer, .. } =
@@ -104,9 +104,11 @@ pub(super) async fn init(
 async fn join(
     broker: &BrokerClient,
     transaction: Result<TransactionRef, Problem>,
-    participants: Vec<Participant>,
+    mut participants: Vec<Participant>,
     version: i16,
 ) -> i16 {
+    participants.sort_unstable();
+    participants.dedup();
     let joined = async {
         let TransactionRef { id, producer, .. } = transaction?;
         broker.transact(&id, TransactionChange::Join { producer, participants }).await

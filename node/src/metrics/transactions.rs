@@ -31,7 +31,10 @@ impl TransactionMetrics {
             .topic_by_id(oldest.partition.0)
             .map(|topic| topic.name.to_string())
             .unwrap_or_default();
-        let labels = TransactionLabels { transactional_id: oldest.id.to_string(), topic };
+        // Metrics need no token, and the IDs of a tenant are private.
+        let transactional_id =
+            if oldest.id.scope.is_empty() { oldest.id.name.clone() } else { "(private)".to_owned() };
+        let labels = TransactionLabels { transactional_id, topic };
         self.oldest.get_or_create(&labels).set((oldest.age_ms / 1000).cast_signed());
     }
 }

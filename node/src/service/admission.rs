@@ -89,7 +89,7 @@ impl Service {
         let mut memory = limits.response_memory.reserve(state);
         memory.grow(RESPONSE_BYTES_MIN)?;
         let timeout_ms = self.config.timeout_ms;
-        let broker = member.map(|handle| BrokerClient { handle, timeout_ms, caller: Arc::clone(&caller) });
+        let broker = member.map(|handle| BrokerClient::new(handle, timeout_ms, Arc::clone(&caller)));
         if let Ok(broker) = &broker {
             limits.rates.admit_request(broker)?;
         }
@@ -106,7 +106,7 @@ impl Service {
     pub async fn may_accept_later(&self, problem: &Problem) -> bool {
         if Self::is_unknown_token(problem) {
             let Ok(handle) = self.member() else { return true };
-            let broker = BrokerClient { handle, timeout_ms: 0, caller: Arc::new(Caller::anyone()) };
+            let broker = BrokerClient::new(handle, 0, Arc::new(Caller::anyone()));
             return super::ready::check(self).is_err() || broker.is_isolated();
         }
         match &self.access_control {

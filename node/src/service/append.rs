@@ -15,7 +15,7 @@ use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
 use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
-use hcube_core::meta::{Topic, TypedSettings};
+use hcube_core::meta::{Meta, Topic, TypedSettings};
 use hcube_core::record::{Batch, BatchProducer, HEADER_BYTES, Record};
 use hcube_core::topic::Name;
 
@@ -250,13 +250,7 @@ fn send(
     transaction: Option<TransactionRef>,
 ) -> Result<impl Future<Output = Result<Appended, Problem>> + use<>, Problem> {
     let (producer, meta) = (batch.producer().id, broker.handle.meta());
-    broker.caller.check_producer(producer)?;
-    if meta.feature_level < feature::LARGE_BATCHES {
-        check_for_old_peers(&batch)?;
-    }
-    if !batch.is_kafka() && meta.may_have_holes(topic.id) {
-        check_keys(topic, &meta.typed_settings(topic.id), &batch)?;
-    }
+    check_batch(broker, &meta, topic, &batch)?;
     let request = match transaction {
         None => Request::Publish { topic: topic_ref(topic), partition, batch },
         Some(transaction) => {
@@ -282,6 +276,23 @@ fn send(
         let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
         Ok(Appended { ack, replicas, partitions, path })
     })
+}
+
+/// Refuses a batch that the client may not append to this topic.
+pub(crate) fn check_batch(
+    broker: &BrokerClient,
+    meta: &Meta,
+    topic: &Topic,
+    batch: &Batch,
+) -> Result<(), Problem> {
+    broker.caller.check_producer(batch.producer().id)?;
+    if meta.feature_level < feature::LARGE_BATCHES {
+        check_for_old_peers(batch)?;
+    }
+    if !batch.is_kafka() && meta.may_have_holes(topic.id) {
+        check_keys(topic, &meta.typed_settings(topic.id), batch)?;
+    }
+    Ok(())
 }
 
 /// In a compacted topic, refuses messages without a key, which could never be replaced.

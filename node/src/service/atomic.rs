@@ -15,7 +15,7 @@ use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Name;
 
-use super::append::{OrderedAppender, RoundRobin, split};
+use super::append::{OrderedAppender, RoundRobin, check_batch, split};
 use super::blocking::run_blocking;
 use super::broker::BrokerClient;
 use super::error::RETRY_AFTER_MS;
@@ -166,6 +166,9 @@ async fn append(
         Ok(batches)
     };
     let batches = run_blocking(bytes, encode).await?;
+    // Before the first append, because `read_uncommitted` receives aborted messages.
+    let meta = broker.handle.meta();
+    batches.iter().try_for_each(|(topic, _, batch)| check_batch(broker, &meta, topic, batch))?;
     for (topic, partition, batch) in &batches {
         announce_strays(broker, topic, *partition, batch).await?;
     }

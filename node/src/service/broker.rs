@@ -17,6 +17,8 @@ use hcube_core::topic::Name;
 use super::caller::{Caller, TopicAccess};
 use super::cluster_view::ClusterView;
 use super::error::{self, RequestKind};
+use super::memory::MemoryBudget;
+use super::response_memory::{ResponseDraft, ResponseMemory};
 use crate::Handle;
 
 /// How long a request to a certain node waits for it, in milliseconds.
@@ -42,9 +44,32 @@ pub(crate) struct BrokerClient {
     pub handle: Handle,
     pub timeout_ms: u32,
     pub caller: Arc<Caller>,
+    pub memory: ResponseMemory,
 }
 
 impl BrokerClient {
+    pub fn new(handle: Handle, timeout_ms: u32, caller: Arc<Caller>) -> Self {
+        Self { handle, timeout_ms, caller, memory: ResponseMemory::default() }
+    }
+
+    /// Counts what this client collects for a response, until the result is dropped.
+    pub fn begin_response(&mut self, budget: &MemoryBudget) -> ResponseDraft {
+        let draft = ResponseDraft::new(budget, self.caller.tenant());
+        self.memory = draft.memory();
+        draft
+    }
+
+    /// Sends a request whose answer is a list, which becomes a part of the response.
+    ///
+    /// # Errors
+    /// Those of [`Self::request`] and [`ResponseMemory::add`].
+    pub async fn request_list(&self, request: Request) -> Result<BrokerReply, Problem> {
+        self.memory.check()?;
+        let reply = self.request(request).await?;
+        self.memory.add(2 * hcube_broker::lists::list_bytes(&reply.answer))?;
+        Ok(reply)
+    }
+
     /// Sends a request that is not a publish, with the default timeout.
     ///
     /// # Errors

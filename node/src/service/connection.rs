@@ -151,6 +151,11 @@ impl ConnectionState {
         self.activity().usage.caller = Some(Arc::clone(caller));
     }
 
+    /// The tenant of the last request.
+    pub fn tenant(&self) -> Option<Arc<str>> {
+        self.activity().usage.caller.as_ref()?.tenant().cloned()
+    }
+
     /// Counts a request that has arrived, whether it is admitted or not.
     pub fn count_request(&self, operation: &'static str) {
         let usage = &mut self.activity().usage;

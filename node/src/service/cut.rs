@@ -17,6 +17,7 @@ use super::broker::BrokerClient;
 use super::caller::SUBSCRIBE;
 use super::error::{needs_level, unexpected_answer};
 use super::kafka_commits;
+use super::response_memory::PARTITION_BYTES;
 
 /// How long a step of the pause waits for a coordinator, in milliseconds.
 const STEP_TIMEOUT_MS: u32 = 3_000;
@@ -36,6 +37,7 @@ pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<Cut, P
             topic => topics.push(topic?),
         }
     }
+    broker.memory.add(topics.iter().map(|topic| PARTITION_BYTES * usize::from(topic.partitions)).sum())?;
     let cut = note(broker, &topics).await?;
     if cut.topics.values().flat_map(|topic| &topic.partitions).all(|partition| partition.open.is_none()) {
         return Ok(cut);

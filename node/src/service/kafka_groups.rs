@@ -25,6 +25,7 @@ use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, kafka_groups_topic, slot_
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::Caller;
 use super::error::{needs_level, not_ready, unexpected_answer};
+use super::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
 
 /// Bytes of a group's name at most, as in Kafka.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
@@ -62,6 +63,18 @@ impl From<CoordinatorError> for Problem {
             _ => return not_ready(&error.to_string()),
         };
         Self::new(code, error.to_string())
+    }
+}
+
+/// The memory of a coordinator's response on its way to the client.
+fn response_bytes(response: &GroupResponse, encoded_bytes: usize) -> usize {
+    let of_group =
+        |group: &GroupView| ENTRY_BYTES * (1 + group.members.len()) + size_of_val(&group.offsets[..]);
+    match response {
+        GroupResponse::Offsets(Some(offsets)) => 2 * encoded_bytes + PARTITION_BYTES * offsets.len(),
+        GroupResponse::Groups(groups) => 2 * encoded_bytes + groups.iter().map(of_group).sum::<usize>(),
+        GroupResponse::Joined(_) | GroupResponse::Synced(_) => encoded_bytes,
+        _ => 0,
     }
 }
 
@@ -146,8 +159,13 @@ impl BrokerClient {
         if request.bytes() > BODY_BYTES_MAX {
             return Err(GroupError::TooLarge.into());
         }
+        self.memory.check()?;
         let BrokerReply { answer, path } = self.request(request).await?;
-        Ok((decode(&answer)?, path))
+        let response = decode(&answer)?;
+        if let Answer::Coordinated(body) = &answer {
+            self.memory.add(response_bytes(&response, body.len()))?;
+        }
+        Ok((response, path))
     }
 
     /// The groups that the client may see, with its names for them. `is_local` selects those that this peer coordinates.
@@ -225,7 +243,8 @@ impl BrokerClient {
         transaction: TransactionRef,
     ) -> Result<(), Problem> {
         let (topic, partition) = (topic_ref(&*self.groups_topic().await?), group.partition());
-        let batch = Batch::build(BatchProducer::default(), &commit_records(group, commits))?;
+        let records = commit_records(group, commits, self.handle.meta().feature_level);
+        let batch = Batch::build(BatchProducer::default(), &records)?;
         let publish = TransactionalPublish { topic, partition, batch, transaction, is_held: true };
         self.request(Request::PublishInTransaction(Box::new(publish))).await.map(drop)
     }

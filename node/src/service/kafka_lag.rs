@@ -183,7 +183,7 @@ pub(crate) async fn update_metrics(service: Arc<Service>) {
             let begin = Instant::now();
             let Ok(handle) = service.member() else { continue };
             let caller = Arc::new(Caller::administrator());
-            let broker = BrokerClient { handle, timeout_ms: service.config.timeout_ms, caller };
+            let broker = BrokerClient::new(handle, service.config.timeout_ms, caller);
             match describe_all(&broker, None, true).await {
                 Ok(groups) => service.node.metrics().kafka_groups.update(groups),
                 Err(problem) => tracing::debug!(%problem, "the metrics of Kafka's groups keep their values"),

@@ -1,4 +1,4 @@
-//! Memory for request and response bodies: a budget for all connections of a port, with a share for each.
+//! Memory for request and response bodies: a budget for all connections of a port, with a share for each connection and tenant.
 //!
 //! When a budget is used up, new requests are rejected, unless memory can be freed by closing the connection of a slow client.
 //! The transfer with the highest product of bytes and age is evicted first. A client therefore cannot hold memory by sending or
@@ -35,6 +35,7 @@ pub(crate) struct MemoryBudget {
 #[derive(Debug, Default)]
 struct BudgetState {
     used_bytes: usize,
+    by_tenant: BTreeMap<Arc<str>, usize>,
     next_id: u64,
     /// Reservations that wait for a client to send or to read.
     transfers: BTreeMap<u64, Transfer>,
@@ -44,12 +45,14 @@ struct BudgetState {
 struct Transfer {
     bytes: usize,
     begun: Instant,
+    tenant: Option<Arc<str>>,
     connection: Arc<ConnectionState>,
 }
 
 /// Memory that is in use until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
+    tenant: Option<Arc<str>>,
     budget: MemoryBudget,
     connection: Arc<ConnectionState>,
     bytes: usize,
@@ -70,7 +73,30 @@ impl MemoryBudget {
 
     /// An empty reservation for a request or response of this connection.
     pub fn reserve(&self, connection: &Arc<ConnectionState>) -> Reservation {
-        Reservation { budget: self.clone(), connection: Arc::clone(connection), bytes: 0, transfer: None }
+        Reservation {
+            tenant: connection.tenant(),
+            budget: self.clone(),
+            connection: Arc::clone(connection),
+            bytes: 0,
+            transfer: None,
+        }
+    }
+
+    /// An empty reservation that counts for a tenant, but for none of its connections.
+    pub fn reserve_for_tenant(&self, tenant: Option<&Arc<str>>) -> Reservation {
+        let mut reservation = self.reserve(&Arc::default());
+        reservation.tenant = tenant.cloned();
+        reservation
+    }
+
+    /// The largest reservation that leaves room for small ones.
+    pub fn single_bytes_max(&self) -> usize {
+        self.bytes_max / 8 * 7
+    }
+
+    /// What a tenant may use with a reservation of this size: three quarters, or a little more than that reservation.
+    fn tenant_share(&self, bytes: usize) -> usize {
+        (self.bytes_max / 4 * 3).max(bytes.min(self.single_bytes_max()) + self.bytes_max / 16)
     }
 
     /// Reserves memory for work that does not depend on a client's speed. Waits for a moment until other work is done. Large work
@@ -96,15 +122,30 @@ impl MemoryBudget {
 }
 
 impl BudgetState {
-    /// Frees memory by closing the connections of the transfers with the highest products of bytes and age.
+    fn release(&mut self, tenant: Option<&Arc<str>>, bytes: usize) {
+        self.used_bytes -= bytes;
+        if let Some(tenant) = tenant
+            && let Some(used) = self.by_tenant.get_mut(tenant)
+        {
+            *used -= bytes;
+            if *used == 0 {
+                self.by_tenant.remove(tenant);
+            }
+        }
+    }
+
+    /// Frees memory by closing the connections of the transfers with the highest products of bytes and age. With a tenant, only its own.
     ///
     /// Returns false, and closes nothing, if that would not free enough, or if `requester` itself has the highest product.
-    fn evict(&mut self, mut bytes: usize, requester: Option<u64>) -> bool {
+    fn evict(&mut self, mut bytes: usize, requester: Option<u64>, tenant: Option<&Arc<str>>) -> bool {
         let now = Instant::now();
         let mut old: Vec<(u128, u64, usize)> = Vec::new();
         for (id, transfer) in &self.transfers {
             let age = now.saturating_duration_since(transfer.begun);
-            if transfer.bytes > 0 && age >= EVICTABLE_AFTER {
+            if transfer.bytes > 0
+                && age >= EVICTABLE_AFTER
+                && (tenant.is_none() || tenant == transfer.tenant.as_ref())
+            {
                 old.push((transfer.bytes as u128 * age.as_millis(), *id, transfer.bytes));
             }
         }
@@ -119,7 +160,7 @@ impl BudgetState {
         while bytes > 0 {
             let Some(transfer) = old.pop().and_then(|(_, id, _)| self.transfers.remove(&id)) else { break };
             // The memory itself is freed when the connection's task ends, within moments.
-            self.used_bytes -= transfer.bytes;
+            self.release(transfer.tenant.as_ref(), transfer.bytes);
             bytes = bytes.saturating_sub(transfer.bytes);
             transfer.connection.evict();
         }
@@ -128,10 +169,15 @@ impl BudgetState {
 }
 
 impl Reservation {
+    /// An empty reservation of the same budget and tenant.
+    pub fn sibling(&self) -> Self {
+        self.budget.reserve_for_tenant(self.tenant.as_ref())
+    }
+
     /// Grows the reservation to this size. It never shrinks.
     ///
     /// # Errors
-    /// `too-many-requests` when the connection's share is used up, `overloaded` when the whole budget is.
+    /// `too-many-requests` when the share of the connection or tenant is used up, `overloaded` when the whole budget is.
     pub fn grow(&mut self, bytes: usize) -> Result<(), Problem> {
         let Some(more) = bytes.checked_sub(self.bytes).filter(|more| *more > 0) else { return Ok(()) };
         let share = self.budget.bytes_max / CONNECTION_SHARE;
@@ -142,8 +188,17 @@ impl Reservation {
         }
         {
             let mut state = self.budget.lock();
+            if let Some(tenant) = &self.tenant {
+                let share = self.budget.tenant_share(bytes);
+                let missing = (state.by_tenant.get(tenant).unwrap_or(&0) + more).saturating_sub(share);
+                if missing > 0 && !state.evict(missing, self.transfer, Some(tenant)) {
+                    let detail =
+                        format!("{tenant} has reached its limit of {share} bytes in flight at this peer");
+                    return Err(Problem::new(Code::TooManyRequests, detail).retry_after_ms(RETRY_AFTER_MS));
+                }
+            }
             let missing = (state.used_bytes + more).saturating_sub(self.budget.bytes_max);
-            if missing > 0 && !state.evict(missing, self.transfer) {
+            if missing > 0 && !state.evict(missing, self.transfer, None) {
                 return Err(overloaded("bytes"));
             }
         }
@@ -156,7 +211,7 @@ impl Reservation {
     /// # Errors
     /// Those of [`Self::grow`].
     pub fn grow_for_messages(&mut self, bytes: usize) -> Result<(), Problem> {
-        self.grow(bytes.min(self.budget.bytes_max / 8 * 7))
+        self.grow(bytes.min(self.budget.single_bytes_max()))
     }
 
     /// Grows the reservation by this size.
@@ -177,6 +232,9 @@ impl Reservation {
             transfer.bytes += more;
         }
         state.used_bytes += more;
+        if let Some(tenant) = &self.tenant {
+            *state.by_tenant.entry(Arc::clone(tenant)).or_default() += more;
+        }
         self.used_by_connection().fetch_add(more, Ordering::Relaxed);
         self.bytes += more;
     }
@@ -188,7 +246,8 @@ impl Reservation {
         let id = state.next_id;
         state.next_id += 1;
         let connection = Arc::clone(&self.connection);
-        state.transfers.insert(id, Transfer { bytes: self.bytes, begun: Instant::now(), connection });
+        let tenant = self.tenant.clone();
+        state.transfers.insert(id, Transfer { tenant, bytes: self.bytes, begun: Instant::now(), connection });
         drop(state);
         self.transfer = Some(id);
         self
@@ -217,7 +276,7 @@ impl Drop for Reservation {
         let mut state = self.budget.lock();
         // An eviction has already released the bytes.
         if self.transfer.is_none_or(|id| state.transfers.remove(&id).is_some()) {
-            state.used_bytes -= self.bytes;
+            state.release(self.tenant.as_ref(), self.bytes);
         }
     }
 }
@@ -253,6 +312,24 @@ mod tests {
         assert_eq!(client.request_bytes.load(Ordering::Relaxed), 0);
         drop(other.waiting_for_client().received());
         assert_eq!(budget.lock().used_bytes, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_leaves_room_for_others_and_evicts_only_itself() {
+        let budget = MemoryBudget::for_responses(MAX);
+        let reserve = |tenant: &str, bytes| {
+            let mut one = budget.reserve_for_tenant(Some(&tenant.into()));
+            one.grow(bytes).map(|()| one.waiting_for_client())
+        };
+        let other = reserve("billing", 200).unwrap();
+        let own = [(); 5].map(|()| reserve("shop", 150).unwrap());
+        assert_eq!(reserve("shop", 1).unwrap_err().code, Code::TooManyRequests);
+        advance(EVICTABLE_AFTER).await;
+        reserve("shop", 1).unwrap();
+        assert!(!is_aborted(&other.connection));
+        drop((own, other));
+        reserve("shop", budget.single_bytes_max()).unwrap();
+        assert!(budget.lock().by_tenant.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

@@ -118,7 +118,7 @@ impl BrokerClient {
     /// The IDs in these slots that the client may see, with its names for them. Also returns the slots that did not respond.
     ///
     /// # Errors
-    /// `forbidden`.
+    /// `forbidden`; those of the memory for the response.
     pub async fn list_transactional_ids(
         &self,
         mut slots: Vec<Slot>,
@@ -127,7 +127,10 @@ impl BrokerClient {
         let scope = &self.caller.scope(&self.handle.meta().access)?;
         slots.retain(|_| self.has_transactions());
         let list = |slot| async move {
-            (slot, self.request(Request::ListTransactions { slot, scope: scope.clone(), has_idle }).await)
+            (
+                slot,
+                self.request_list(Request::ListTransactions { slot, scope: scope.clone(), has_idle }).await,
+            )
         };
         let mut lists = stream::iter(slots.into_iter().map(list).collect::<Vec<_>>()).buffered(CONCURRENCY);
         let (mut all, mut silent) = (Vec::new(), Vec::new());
@@ -141,6 +144,7 @@ impl BrokerClient {
                     .map(|(id, state)| (if scope.is_some() { id.name } else { id.to_string() }, state)),
             );
         }
+        self.memory.check()?;
         Ok((all, silent))
     }
 

@@ -353,6 +353,13 @@ impl Peer {
                 self.finish(id, Ok(Answer::Pause(ticket)));
                 self.retry_parked(Some(shard));
             }
+            request
+                if self.slots.get(&shard).is_some_and(|replica| {
+                    crate::lists::must_wait(request, &replica.slot, &self.actions)
+                }) =>
+            {
+                self.park(id)
+            }
             request => match self.read_state(shard, request) {
                 Ok(answer) => self.finish(id, Ok(answer)),
                 Err(blocked) => self.blocked(id, blocked),

@@ -8,14 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::limits::BATCH_RECORDS_MAX;
-use hcube_core::record::{Batch, BatchProducer, RECORD_BYTES_MIN};
+use hcube_core::record::Batch;
 
 use super::Peer;
 use super::call::Blocked;
 use super::calls::{Call, CallId};
 use super::leader::LeaderStep;
+use super::replica::SlotReplica;
 use super::transaction_calls::{GrantKey, TransactionCall};
 use crate::command::{PartitionId, SlotCommand};
+use crate::held;
 use crate::proposals::PublishDecision;
 use crate::request::{Answer, Error, Request, TransactionalPublish};
 use crate::slot::{OpenTransaction, PartitionState};
@@ -25,10 +27,10 @@ use crate::transaction::{
     TransactionalId,
 };
 
-/// Transactions that are open in one partition.
+/// Transactions that are open in one partition. A tenant gets half of them.
 const OPEN_MAX: usize = 1_000;
-/// Bytes that a transaction may hold in a partition. Even as empty records, they fit into one batch.
-const HELD_BYTES_MAX: usize = BATCH_RECORDS_MAX as usize * RECORD_BYTES_MIN;
+/// Bytes that a transaction may hold in a partition.
+const HELD_BYTES_MAX: usize = 1 << 20;
 /// A grant that no outcome has revoked is forgotten after this many milliseconds.
 const GRANT_MS: u64 = 30_000;
 
@@ -128,14 +130,16 @@ impl Peer {
                 refused(TransactionError::InvalidState)
             };
         }
-        let count = replica.slot.partition(partition).map_or(0, |state| state.open_transactions().len());
         match self.participation.grants.get(&(shard, partition, id.clone())) {
             Some(JoinGrant { serial: None, .. }) => Err(Blocked::Park),
             Some(&JoinGrant { serial: Some(serial), producer: granted, .. }) if granted == *producer => {
                 if open.is_some() {
                     // Its coordinator has lost the open one. The next inquiry ends it.
                     Err(Blocked::Park)
-                } else if count >= OPEN_MAX || replica.slot.aborted_count() >= 4 * self.config.aborted_max {
+                } else if !has_room(replica, partition, id)
+                    || writer != ProducerId::NONE
+                        && !replica.slot.has_room_for_abort(id, writer, 4 * self.config.aborted_max)
+                {
                     refused(TransactionError::TooManyOpen)
                 } else {
                     Ok(Joining::Begins(TransactionHead { id: id.clone(), serial, producer: *producer }))
@@ -172,9 +176,14 @@ impl Peer {
             Joining::Begins(head) => head,
             Joining::Member(None) | Joining::Unknown => return Ok(LeaderStep::Join),
         };
-        let held = self.open_transaction(shard, partition, id).into_iter().flat_map(|open| &open.held);
-        if held.chain([batch.bytes()]).map(bytes::Bytes::len).sum::<usize>() > HELD_BYTES_MAX
-            || batch.is_kafka()
+        if batch.is_kafka() || batch.bytes().len() > HELD_BYTES_MAX || batch.check_records().is_err() {
+            return refused(TransactionError::TooLarge);
+        }
+        let mut held =
+            self.open_transaction(shard, partition, id).map(|open| open.held.clone()).unwrap_or_default();
+        held::hold(&mut held, batch.bytes(), u64::MAX);
+        if held.iter().map(bytes::Bytes::len).sum::<usize>() > HELD_BYTES_MAX
+            || held.iter().flat_map(held::held_records).count() > BATCH_RECORDS_MAX as usize
         {
             return refused(TransactionError::TooLarge);
         }
@@ -185,7 +194,7 @@ impl Peer {
             time_ms,
             batch: batch.bytes().clone(),
         });
-        self.check_space(shard, &command)?;
+        self.check_share(shard, id, &command)?;
         Ok(LeaderStep::Propose(command))
     }
 
@@ -280,18 +289,20 @@ impl Peer {
             });
         };
         let batch = match (open.writer, commits) {
-            (ProducerId::NONE, false) => {
-                return Ok(LeaderStep::Propose(SlotCommand::Transaction(TransactionCommand::Discard {
-                    partition,
-                    id,
-                })));
+            (ProducerId::NONE, false) => None,
+            (ProducerId::NONE, true) => {
+                let applied = self.open_transaction(shard, partition, &id).filter(|_| pending.is_none());
+                let mut held = applied.ok_or(Blocked::Park)?.held.clone();
+                if !failpoints::is_enabled(Failpoint::ReplacedOffsetsCommitted) {
+                    proposals.remove_replaced(partition, &mut held);
+                }
+                held::joined(&held)
             }
-            (ProducerId::NONE, true) => held_batch(
-                self.open_transaction(shard, partition, &id)
-                    .filter(|_| pending.is_none())
-                    .ok_or(Blocked::Park)?,
-            ),
-            _ => Batch::hole(1),
+            _ => Some(Batch::hole(1)),
+        };
+        let Some(batch) = batch else {
+            let command = TransactionCommand::Discard { partition, id };
+            return Ok(LeaderStep::Propose(SlotCommand::Transaction(command)));
         };
         // The marker gets the time of the last batch, so it needs no clock.
         let decision = proposals.check_batch(slot, partition, &batch, 0, false);
@@ -359,11 +370,13 @@ impl Peer {
     }
 }
 
-/// All records that a transaction holds, as one batch.
-fn held_batch(open: &OpenTransaction) -> Batch {
-    let records = open.held.iter().map(|batch| Batch::parse(batch.clone())?.records());
-    let batch = records
-        .collect::<Result<Vec<_>, _>>()
-        .and_then(|all| Batch::build(BatchProducer::default(), all.iter().flatten()));
-    batch.expect("the leader has checked the held batches and their size")
+/// Whether a partition may have another open transaction of this ID's tenant.
+fn has_room(replica: &SlotReplica, partition: PartitionId, id: &TransactionalId) -> bool {
+    let applied = replica.slot.partition(partition).map_or(&[][..], PartitionState::open_transactions);
+    let open = || {
+        applied.iter().map(|open| &open.head.id).chain(replica.proposals.opening(partition).map(|(id, _)| id))
+    };
+    open().count() < OPEN_MAX
+        && (id.scope.is_empty()
+            || open().filter(|other| other.tenant() == id.tenant()).count() < OPEN_MAX / 2)
 }

@@ -94,7 +94,6 @@ impl Peer {
                     Joining::Begins(head) => Some(Box::new(TransactionMark::Begin(head))),
                     Joining::Unknown => return Ok(LeaderStep::Join),
                 };
-                let is_marked = mark.is_some();
                 let command = SlotCommand::Publish {
                     partition,
                     base_offset,
@@ -102,8 +101,10 @@ impl Peer {
                     batch: batch.bytes().clone(),
                     mark,
                 };
-                if is_marked {
-                    self.check_space(shard, &command)?;
+                if let SlotCommand::Publish { mark: Some(mark), .. } = &command
+                    && let TransactionMark::Begin(head) = &**mark
+                {
+                    self.check_share(shard, &head.id, &command)?;
                 }
                 let records = batch.records_count();
                 let answer =

@@ -6,6 +6,7 @@
 use std::mem::take;
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{ShardId, TopicId};
 
 use super::Peer;
@@ -108,8 +109,28 @@ impl Peer {
             _ => {}
         }
         let command = self.change_command(shard, id, change.clone());
-        self.check_space(shard, &command)?;
+        self.check_share(shard, id, &command)?;
         Ok(LeaderStep::Propose(command))
+    }
+
+    /// Checks that a command of a transaction fits into the state of its slot, and into the share of its tenant.
+    pub(super) fn check_share(
+        &self,
+        shard: ShardId,
+        id: &TransactionalId,
+        command: &SlotCommand,
+    ) -> Result<(), Blocked> {
+        let replica = self.slots.get(&shard).ok_or(Blocked::Park)?;
+        let (added, _) = replica.slot.state_bytes_delta(command);
+        let fits = |bytes| replica.slot.is_within_share(id, bytes, self.config.slot_state_bytes_max);
+        if added == 0 || fits(added + replica.proposals.added_bytes()) {
+            self.check_space(shard, command)
+        } else if fits(added) {
+            // The proposals may be those of other tenants.
+            Err(Blocked::Park)
+        } else {
+            Err(Error::from(TransactionError::TooLarge).into())
+        }
     }
 
     fn is_paused(&self, shard: ShardId, state: &TransactionalIdState) -> bool {
@@ -335,9 +356,16 @@ impl Peer {
     pub(super) fn forget_idle_ids(&mut self) {
         for (shard, now_ms) in self.clocks.retention_ms.clone() {
             let ids = self.transactional_ids(shard).ok().filter(|_| self.is_time_settled(shard));
-            if let Some(before_ms) = ids.and_then(|ids| ids.idle_before_ms(now_ms, self.id_bytes_max())) {
+            for (tenant, before_ms) in
+                ids.map(|ids| ids.idle_before_ms(now_ms, self.id_bytes_max())).unwrap_or_default()
+            {
+                let command =
+                    SlotCommand::Transaction(if self.meta.feature_level >= feature::TRANSACTION_SHARES {
+                        TransactionCommand::ForgetIdleOf { tenant, before_ms }
+                    } else {
+                        TransactionCommand::ForgetIdle { before_ms }
+                    });
                 // If the proposal is dropped, the next run repeats it.
-                let command = SlotCommand::Transaction(TransactionCommand::ForgetIdle { before_ms });
                 let _dropped = self.propose_command(shard, &command, None);
             }
         }

@@ -34,7 +34,7 @@ pub struct PartitionTransactions {
 }
 
 impl OpenTransaction {
-    fn state_bytes(&self) -> usize {
+    pub(crate) fn state_bytes(&self) -> usize {
         OPEN_BYTES + self.head.id.bytes() + self.held.iter().map(|batch| 4 + batch.len()).sum::<usize>()
     }
 }

@@ -15,7 +15,7 @@ const ID_BYTES: usize = 130;
 const PARTICIPANT_BYTES: usize = 25;
 /// Participants of one transaction.
 const PARTICIPANTS_MAX: usize = 10_000;
-/// An idle ID expires after this many milliseconds, as in Kafka. If the IDs fill their space, the oldest ones expire earlier.
+/// An idle ID expires after this many milliseconds, as in Kafka. If a tenant has many, its oldest ones expire earlier.
 const IDLE_MS: u64 = 7 * 86_400_000;
 const CROWDED_IDLE_MS: u64 = 3_600_000;
 /// A tenant may use this fraction of the space for IDs. The hypercube's own namespace may use all of it.
@@ -77,7 +77,7 @@ impl TransactionalIdState {
         self.transaction.as_ref().is_some_and(|transaction| transaction.commits.is_some())
     }
 
-    fn state_bytes(&self, id: &TransactionalId) -> usize {
+    pub(crate) fn state_bytes(&self, id: &TransactionalId) -> usize {
         let participants = self.transaction.as_ref().map_or(0, |transaction| transaction.participants.len());
         ID_BYTES + id.bytes() + PARTICIPANT_BYTES * participants
     }
@@ -177,8 +177,11 @@ impl TransactionalIdState {
         commits: bool,
         fresh: Option<ProducerEpoch>,
     ) -> Result<(), TransactionError> {
-        if self.previous(producer).is_some_and(|previous| previous.committed == Some(commits)) {
-            return Ok(());
+        match self.previous(producer).and_then(|previous| previous.committed) {
+            Some(committed) if committed == commits => return Ok(()),
+            // No other producer has taken over. Kafka only makes this difference with KIP-890.
+            Some(_) if fresh.is_some() => return Err(TransactionError::InvalidState),
+            _ => {}
         }
         self.check_producer(producer)?;
         // The producer cannot know whether a failed request has begun a transaction, so it may abort nothing.
@@ -246,32 +249,53 @@ impl TransactionalIds {
         open.map(|open| TransactionAnswer::Serial(open.serial)).ok_or(TransactionError::InvalidState)
     }
 
-    pub(super) fn forget_idle(&mut self, before_ms: u64) {
-        self.0.retain(|_, state| state.transaction.is_some() || state.used_ms >= before_ms);
+    pub(super) fn forget_idle(&mut self, tenant: Option<&str>, before_ms: u64) {
+        self.0.retain(|id, state| {
+            state.transaction.is_some()
+                || state.used_ms >= before_ms
+                || tenant.is_some_and(|tenant| id.tenant() != tenant)
+        });
     }
 
-    /// The time for [`Self::forget_idle`], if any ID is due. All IDs together may have `bytes_max`.
-    pub(crate) fn idle_before_ms(&self, now_ms: u64, bytes_max: usize) -> Option<u64> {
-        let idle = self.0.values().filter(|state| state.transaction.is_none());
-        let mut used_ms: Vec<u64> = idle.map(|state| state.used_ms).collect();
-        let oldest_ms = *used_ms.iter().min()?;
-        let mut before_ms = now_ms.saturating_sub(IDLE_MS);
-        // Before any tenant has reached its quota.
-        if self.state_bytes(|_| true) > bytes_max / (2 * TENANT_SHARES) {
-            let middle = used_ms.len() / 2;
-            let median_ms = *used_ms.select_nth_unstable(middle).1;
-            before_ms = before_ms.max((median_ms + 1).min(now_ms.saturating_sub(CROWDED_IDLE_MS)));
+    /// The tenants with IDs that are due, and their times for [`Self::forget_idle`]. All IDs together may have `bytes_max`.
+    pub(crate) fn idle_before_ms(&self, now_ms: u64, bytes_max: usize) -> Vec<(String, u64)> {
+        let mut tenants: BTreeMap<&str, (usize, Vec<u64>)> = BTreeMap::new();
+        for (id, state) in self.iter() {
+            let (bytes, used_ms) = tenants.entry(id.tenant()).or_default();
+            *bytes += ID_BYTES + id.bytes();
+            used_ms.extend(state.transaction.is_none().then_some(state.used_ms));
         }
-        (oldest_ms < before_ms).then_some(before_ms)
+        // Before a tenant has reached its quota, or many small ones have filled the space.
+        let mut crowded_bytes = bytes_max / (2 * TENANT_SHARES);
+        let all_bytes = self.idle_bytes(|_| true);
+        if all_bytes > bytes_max / 2 {
+            crowded_bytes = crowded_bytes.min(all_bytes / tenants.len());
+        }
+        let due = tenants.into_iter().filter_map(|(tenant, (bytes, mut used_ms))| {
+            let oldest_ms = *used_ms.iter().min()?;
+            let mut before_ms = now_ms.saturating_sub(IDLE_MS);
+            if bytes >= crowded_bytes {
+                let middle = used_ms.len() / 2;
+                let median_ms = *used_ms.select_nth_unstable(middle).1;
+                before_ms = before_ms.max((median_ms + 1).min(now_ms.saturating_sub(CROWDED_IDLE_MS)));
+            }
+            (oldest_ms < before_ms).then(|| (tenant.to_owned(), before_ms))
+        });
+        due.collect()
     }
 
     /// Whether the ID exists, or there is room for it. All IDs together may have `bytes_max`.
     pub(crate) fn has_room(&self, id: &TransactionalId, bytes_max: usize) -> bool {
         let is_within_quota = || {
             id.scope.is_empty()
-                || self.state_bytes(|other| other.tenant() == id.tenant()) < bytes_max / TENANT_SHARES
+                || self.idle_bytes(|other| other.tenant() == id.tenant()) < bytes_max / TENANT_SHARES
         };
-        self.0.contains_key(id) || (self.state_bytes(|_| true) < bytes_max && is_within_quota())
+        self.0.contains_key(id) || (self.idle_bytes(|_| true) < bytes_max && is_within_quota())
+    }
+
+    /// The size of some IDs without their transactions.
+    fn idle_bytes(&self, counts: impl Fn(&TransactionalId) -> bool) -> usize {
+        self.0.keys().filter(|id| counts(id)).map(|id| ID_BYTES + id.bytes()).sum()
     }
 
     /// Maximum size of some IDs in the encoded state.

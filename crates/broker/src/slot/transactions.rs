@@ -11,6 +11,7 @@ use super::open_transactions::{OPEN_BYTES, OpenTransaction, PartitionTransaction
 use super::partition::PartitionState;
 use super::{Applied, SlotStateMachine};
 use crate::command::PartitionId;
+use crate::held::{self, OffsetChanges};
 use crate::transaction::{
     IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark,
 };
@@ -26,6 +27,14 @@ impl PartitionState {
     #[must_use]
     pub fn aborted(&self) -> Option<&AbortedList> {
         self.transactions().map(|transactions| &transactions.aborted)
+    }
+
+    pub(crate) fn producers_count(&self) -> usize {
+        self.producers().len()
+    }
+
+    pub(crate) fn holds_records(&self) -> bool {
+        self.open_transactions().iter().any(|open| open.records.is_none())
     }
 
     /// Where the partition ends for a reader.
@@ -86,6 +95,10 @@ impl PartitionState {
                 transactions.aborted.extend_if_passed(clear_below, end);
             }
         }
+        let mut changes = None;
+        for open in transactions.open.iter_mut().filter(|open| !open.held.is_empty()) {
+            changes.get_or_insert_with(|| OffsetChanges::of(batch)).remove_from(&mut open.held);
+        }
     }
 
     fn used_transactions(&mut self) -> &mut PartitionTransactions {
@@ -98,14 +111,13 @@ impl PartitionState {
         self.transactions_mut().expect("set above")
     }
 
-    fn hold(&mut self, head: &TransactionHead, time_ms: u64, batch: &Bytes) {
+    fn hold(&mut self, head: &TransactionHead, time_ms: u64, batch: &Bytes, index: u64) {
         let transactions = self.used_transactions();
         if transactions.open.iter().all(|open| open.head != *head) {
             transactions.begin(head, time_ms, None);
         }
-        // A copy, because the batch may share the memory of other entries.
         let open = transactions.open.iter_mut().filter(|open| open.head == *head);
-        open.for_each(|open| open.held.push(Bytes::copy_from_slice(batch)));
+        open.for_each(|open| held::hold(&mut open.held, batch, index));
     }
 }
 
@@ -129,7 +141,9 @@ impl SlotStateMachine {
             TransactionCommand::Hold { partition, head, batch, .. } => {
                 self.opening_bytes(*partition, head) + 4 + batch.len()
             }
-            TransactionCommand::ForgetIdle { .. } | TransactionCommand::Discard { .. } => 0,
+            TransactionCommand::ForgetIdle { .. }
+            | TransactionCommand::ForgetIdleOf { .. }
+            | TransactionCommand::Discard { .. } => 0,
         }
     }
 
@@ -143,12 +157,17 @@ impl SlotStateMachine {
                 Applied::Transaction(result)
             }
             TransactionCommand::ForgetIdle { before_ms } => {
-                ids.forget_idle(*before_ms);
+                ids.forget_idle(None, *before_ms);
+                self.count_state_bytes();
+                Applied::Done
+            }
+            TransactionCommand::ForgetIdleOf { tenant, before_ms } => {
+                ids.forget_idle(Some(tenant), *before_ms);
                 self.count_state_bytes();
                 Applied::Done
             }
             TransactionCommand::Hold { partition, head, time_ms, batch } => {
-                self.change_partition(*partition, |state| state.hold(head, *time_ms, batch))
+                self.change_partition(*partition, |state| state.hold(head, *time_ms, batch, index))
             }
             TransactionCommand::Discard { partition, id } => {
                 self.change_partition(*partition, |state| state.used_transactions().end(id, false))

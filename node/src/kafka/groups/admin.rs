@@ -14,6 +14,7 @@ use kacrab_protocol::generated::{
 };
 
 use super::{call, code, outcome};
+use crate::kafka::error::code_or;
 use crate::kafka::names::uuid;
 use crate::kafka::operations::NO_OPERATIONS;
 use crate::kafka::request::KafkaContext;
@@ -26,7 +27,10 @@ pub(in crate::kafka) async fn list(
 ) -> ListGroupsResponseData {
     let response = ListGroupsResponseData::default();
     let Ok(groups) = context.broker.list_kafka_groups(context.shared_address.is_none(), false).await else {
-        return response.with_error_code(ErrorCode::CoordinatorLoadInProgress.into());
+        let temporary = ErrorCode::CoordinatorLoadInProgress;
+        let refusal = context.broker.memory.check().err();
+        return response
+            .with_error_code(refusal.map_or(temporary.into(), |problem| code_or(&problem, temporary)));
     };
     let is_wanted = |filter: &[KafkaString], value: &str| {
         filter.is_empty() || filter.iter().any(|wanted| wanted.as_str().eq_ignore_ascii_case(value))

@@ -26,6 +26,7 @@ use crate::kafka::names::{TopicKey, existing_partition};
 use crate::kafka::request::KafkaContext;
 use crate::service::broker::BrokerClient;
 use crate::service::caller::{SUBSCRIBE, since_1970_ms};
+use crate::service::response_memory::PARTITION_BYTES;
 
 /// Kafka's names of the states. The last two never occur here.
 const STATES: [&str; 8] = [
@@ -93,12 +94,19 @@ pub(in crate::kafka) async fn describe(
     let broker = &context.broker;
     let mut states = Vec::with_capacity(request.transactional_ids.len());
     for name in request.transactional_ids {
-        let found = async { broker.describe_transactional_id(broker.transactional_id(name.as_str())?).await };
+        let found = async {
+            broker.memory.check()?;
+            let (state, _) =
+                broker.describe_transactional_id(broker.transactional_id(name.as_str())?).await?;
+            let open = state.as_ref().and_then(|state| state.transaction.as_ref());
+            broker
+                .memory
+                .add(open.map_or(0, |open| PARTITION_BYTES * open.participants.len()))
+                .map(|()| state)
+        };
         let described = match found.await {
-            Ok((Some(state), _)) => described(broker, &state),
-            Ok((None, _)) => {
-                DescribedState::default().with_error_code(ErrorCode::TransactionalIdNotFound.into())
-            }
+            Ok(Some(state)) => described(broker, &state),
+            Ok(None) => DescribedState::default().with_error_code(ErrorCode::TransactionalIdNotFound.into()),
             Err(problem) => DescribedState::default().with_error_code(code(&problem, false)),
         };
         states.push(described.with_transactional_id(name));
@@ -154,7 +162,9 @@ async fn producers(
     topic: &Topic,
     index: i32,
 ) -> Result<Vec<ProducerState>, KafkaError> {
+    broker.memory.check()?;
     let (open, producers) = broker.open_transactions(topic, existing_partition(topic, index)?, true).await?;
+    broker.memory.add(2 * size_of::<ProducerState>() * producers.len())?;
     let described = producers.into_iter().map(|ProducerView { id, epoch, last }| {
         let records = open.iter().filter_map(|open| open.records).find(|records| records.producer == id);
         // The upper half of an ID belongs to the client's identity.

@@ -29,6 +29,7 @@ impl GroupClient {
         for (partition, position, runs) in partitions {
             let (messages, holes) = self.read_dead(partition, runs).await?;
             dead.total += position.dead.saturating_sub(holes.iter().map(|hole| hole.end - hole.start).sum());
+            self.broker.memory.add(2 * hcube_api::json::to_vec(&messages).len())?;
             dead.messages.extend(messages);
             if !holes.is_empty() {
                 let skips =

@@ -1,6 +1,7 @@
 //! Tests of whole transactions in a cluster in memory.
 
 use hcube_core::ids::NodeId;
+use hcube_core::record::{Batch, Record};
 
 use super::super::tests::{TestCluster, batch, call, publish};
 use super::*;
@@ -105,5 +106,31 @@ fn a_participant_without_the_transaction_confirms_its_leadership() {
     for expected in [LeaderStep::Confirm, LeaderStep::Answer(Answer::Done)] {
         assert_eq!(cluster.peers[&leader].leader_step(shard, &call), Ok(expected));
         call.confirmed = true;
+    }
+}
+
+#[test]
+fn a_tenant_that_holds_too_much_leaves_room_for_others() {
+    let mut cluster = TestCluster::new(3);
+    let topic = cluster.create_topic("offsets");
+    let mut hold = |scope: &str, name: usize, bytes| {
+        let id = TransactionalId { scope: scope.to_owned(), name: name.to_string() };
+        let change =
+            TransactionChange::Init { timeout_ms: 600_000, current: None, fresh: PRODUCER, sequence: None };
+        cluster.request(NodeId(1), Request::Transact { id: id.clone(), change }).result?;
+        let record = Record { value: vec![0; bytes].into(), ..Record::default() };
+        let batch = Batch::build(Default::default(), &[record]).unwrap();
+        let transaction = TransactionRef { id, producer: PRODUCER, joins: true };
+        let publish =
+            TransactionalPublish { topic: topic.clone(), partition: 0, batch, transaction, is_held: true };
+        cluster.request(NodeId(1), Request::PublishInTransaction(Box::new(publish))).result
+    };
+    for (scope, bytes, count, refusal) in [
+        ("large", 700_000, 2, TransactionError::TooLarge),
+        ("many", 1, 500, TransactionError::TooManyOpen),
+        ("other", 700_000, 2, TransactionError::TooLarge),
+    ] {
+        (0..count).for_each(|name| assert_eq!(hold(scope, name, bytes), Ok(Answer::Done)));
+        assert_eq!(hold(scope, count, bytes), Err(refusal.into()));
     }
 }

@@ -42,7 +42,7 @@ const COMPLETE: TransactionChange = TransactionChange::Complete { serial: SERIAL
 
 #[test]
 fn a_repeated_end_succeeds_only_with_the_same_outcome() {
-    for (fences, next, refusal) in [(false, 0, InvalidState), (true, 1, Fenced)] {
+    for (fences, next) in [(false, 0), (true, 1)] {
         run(&[
             (join(0), Err(UnknownId)),
             (init(None, None), Ok(Producer(at(0)))),
@@ -52,7 +52,7 @@ fn a_repeated_end_succeeds_only_with_the_same_outcome() {
             (join(next), Err(Busy)),
             (COMPLETE, Ok(Producer(at(next)))),
             (decide(0, true, fences), Ok(Producer(at(next)))),
-            (decide(0, false, fences), Err(refusal)),
+            (decide(0, false, fences), Err(InvalidState)),
         ]);
     }
 }
@@ -64,6 +64,7 @@ fn a_producer_continues_after_a_timeout_but_not_after_its_successor_has_started(
         (join(0), OPEN),
         (TransactionChange::Expire { serial: SERIAL, fresh: FRESH }, Ok(Producer(at(1)))),
         (decide(0, true, false), Err(Fenced)),
+        (decide(0, true, true), Err(InvalidState)),
         (decide(0, false, false), Ok(Producer(at(1)))),
         (init(Some(0), None), Ok(Producer(at(1)))),
         (init(None, None), Ok(Producer(at(2)))),
@@ -111,9 +112,13 @@ fn a_tenant_has_a_quota_and_idle_ids_make_room() {
     assert!((20..=25).contains(&count), "{count}");
     assert!(ids.has_room(&id("shop", 0), BYTES_MAX) && ids.has_room(&id("other", 0), BYTES_MAX));
     ids.apply(&id("shop", 0), &join(0), SERIAL, Some(0)).unwrap();
-    assert_eq!(ids.idle_before_ms(CROWDED_IDLE_MS, BYTES_MAX), None);
-    assert_eq!(ids.idle_before_ms(IDLE_MS, 100 * BYTES_MAX), None);
-    ids.forget_idle(ids.idle_before_ms(2 * CROWDED_IDLE_MS, BYTES_MAX).unwrap());
+    assert_eq!(ids.idle_before_ms(CROWDED_IDLE_MS, BYTES_MAX), []);
+    assert_eq!(ids.idle_before_ms(IDLE_MS, 100 * BYTES_MAX), []);
+    ids.apply(&id("other", 0), &init(None, None), SERIAL, Some(0)).unwrap();
+    for (tenant, before_ms) in ids.idle_before_ms(2 * CROWDED_IDLE_MS, BYTES_MAX) {
+        ids.forget_idle(Some(&tenant), before_ms);
+    }
+    assert!(ids.get(&id("other", 0)).is_some());
     let is_kept = |number| ids.get(&id("shop", number)).is_some();
     assert_eq!([0, 1, count - 1].map(is_kept), [true, false, true]);
     assert!(ids.has_room(&id("shop", count), BYTES_MAX));
