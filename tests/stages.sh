@@ -3,7 +3,7 @@
 
 readonly stages=(
     fmt tidy unit clippy features deny scripts workflows simulation failpoints demo console processes verify packages kubernetes
-    minikube kafka dist
+    minikube kafka semver dist
 )
 readonly quick_stages=(fmt tidy unit)
 # Those that can run some of their tests.
@@ -54,7 +54,7 @@ stage_scripts() {
     install_command shellcheck shellcheck
     python3 -m pip install --quiet --upgrade --no-compile --target "$tools" "${packages[@]}"
     "$tools/bin/ruff" check --no-cache .
-    PYTHONPATH=$tools python3 -m mypy --strict --cache-dir /dev/null tests/kafka tests/bench
+    PYTHONPATH=$tools python3 -m mypy --strict --cache-dir /dev/null tests/kafka tests/bench tests/semver
     go -C tests/kafka vet ./...
     git grep -lzE '^#!/(usr/bin/env bash|bin/sh)$' -- ':!*.rs' ':!*.md' | xargs -0 shellcheck -x -P SCRIPTDIR -S warning
 }
@@ -177,6 +177,13 @@ stage_kafka() {
     for part in responses tools compaction transactions order; do
         tests/kafka/run "$part"
     done
+}
+
+# Programs that use the released hcube-client still compile.
+stage_semver() {
+    install_command jq jq
+    install_command python3 python3
+    tests/semver/run
 }
 
 # The fully optimized packages of a release.
