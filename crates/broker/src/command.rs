@@ -93,6 +93,8 @@ pub struct DeletedMessages {
     pub end: u64,
     /// How many of them each group has not finished.
     pub unfinished: Vec<(ConsumerGroupId, u64)>,
+    /// The groups without progress in the partition, and whether each is ordered. They get one, which counts their loss.
+    pub unstarted: Vec<(ConsumerGroupId, bool)>,
 }
 
 /// How far the leader has decided to compact a partition, see [`crate::slot::CompactionState`].
@@ -423,7 +425,7 @@ mod tests {
                 SlotCommand::Open { partition, version: number },
                 SlotCommand::Close { topic: TopicId(topic), version: number },
                 SlotCommand::LogStart { partition, offset: number, messages: None },
-                SlotCommand::LogStart { partition, offset: 1, messages: Some(DeletedMessages { end: number, unfinished: vec![(ConsumerGroupId(2), 3)] }) },
+                SlotCommand::LogStart { partition, offset: 1, messages: Some(DeletedMessages { end: number, unfinished: vec![(ConsumerGroupId(2), 3)], unstarted: vec![(ConsumerGroupId(2), true)] }) },
                 SlotCommand::Consume {
                     partition,
                     group: ConsumerGroupId(number),

@@ -133,6 +133,10 @@ impl SlotStateMachine {
                     (batch, mark.as_deref()),
                 );
             }
+            SlotCommand::LogStart { partition, offset, messages } => {
+                return self
+                    .change_partition(*partition, |state| state.truncate_below(*offset, messages.as_ref()));
+            }
             SlotCommand::Transaction(command) => return self.apply_transaction(index, command),
             _ => {}
         }
@@ -167,14 +171,14 @@ impl SlotStateMachine {
                 self.count_producers();
                 Applied::Done
             }
-            SlotCommand::LogStart { partition, offset, messages } => {
-                self.change_partition(*partition, |state| state.truncate_below(*offset, messages.as_ref()))
-            }
             SlotCommand::Compact { partition, decision } => self.change_partition(*partition, |state| {
                 let next_offset = state.next_offset();
                 state.compaction_mut().decision.advance(*decision, next_offset);
             }),
-            SlotCommand::Consume { .. } | SlotCommand::Publish { .. } | SlotCommand::Transaction(_) => {
+            SlotCommand::Consume { .. }
+            | SlotCommand::Publish { .. }
+            | SlotCommand::LogStart { .. }
+            | SlotCommand::Transaction(_) => {
                 unreachable!("handled by `apply`")
             }
             SlotCommand::RegisterPublisher { name, id, previous } => {
@@ -210,6 +214,9 @@ impl SlotStateMachine {
                 _ => (0, 0),
             },
             SlotCommand::Transaction(command) => (self.transaction_bytes(command), 0),
+            SlotCommand::LogStart { messages: Some(messages), .. } => {
+                (messages.unstarted.len() * progress::PROGRESS_BYTES, 0)
+            }
             SlotCommand::LogStart { .. } | SlotCommand::ChangeTime(_) | SlotCommand::Compact { .. } => (0, 0),
             SlotCommand::Open { partition, .. } => {
                 added(partition::PARTITION_BYTES, !self.partitions.contains_key(partition))

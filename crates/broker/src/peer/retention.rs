@@ -15,7 +15,7 @@ use hcube_core::record::Batch;
 use super::Peer;
 use super::calls::CallId;
 use super::clock::RetentionTime;
-use crate::command::{PartitionId, SlotCommand};
+use crate::command::{GroupRules, PartitionId, SlotCommand};
 use crate::request::StoredBatch;
 use crate::slot::{Chunk, DecisionTime, PartitionState};
 use crate::{Action, ReadError, ReadPlan, ReadToken};
@@ -152,9 +152,18 @@ impl Peer {
     /// The command that deletes the records below an offset.
     pub(super) fn deletion(&self, shard: ShardId, partition: PartitionId, offset: u64) -> SlotCommand {
         let replica = self.slots.get(&shard).filter(|_| self.meta.feature_level >= feature::MESSAGE_COUNTS);
-        let messages =
-            replica.and_then(|replica| replica.slot.partition(partition)?.deleted_messages(offset));
-        SlotCommand::LogStart { partition, offset, messages }
+        let command = |messages| SlotCommand::LogStart { partition, offset, messages };
+        let Some(state) = replica.and_then(|replica| replica.slot.partition(partition)) else {
+            return command(None);
+        };
+        let groups = self.meta.topic_by_id(partition.0).into_iter().flat_map(|topic| &topic.groups);
+        let groups = groups.map(|group| (group.id, GroupRules::from(&group.settings).ordered));
+        state
+            .deleted_messages_of(groups, offset)
+            .map(|messages| command(Some(messages)))
+            // A full slot must still delete.
+            .filter(|command| self.check_space(shard, command).is_ok())
+            .unwrap_or_else(|| command(state.deleted_messages(offset)))
     }
 
     /// The chunk in which the size limit of a partition is reached, and how many of its bytes exceed the limit.

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use hcube_core::ends::{StoredEnd, VisibleEnd};
+use hcube_core::ids::ConsumerGroupId;
 use serde::{Deserialize, Serialize};
 
 use super::aborted::TransactionRecords;
@@ -140,7 +141,26 @@ impl PartitionState {
         }
         let unfinished =
             self.groups().map(|(group, progress)| (group, self.unfinished(progress, below))).collect();
-        Some(DeletedMessages { end, unfinished })
+        Some(DeletedMessages { end, unfinished, unstarted: Vec::new() })
+    }
+
+    /// Like [`Self::deleted_messages`], also for those of `groups` that have no progress here. `None` if there is no such loss.
+    #[must_use]
+    pub fn deleted_messages_of(
+        &self,
+        groups: impl Iterator<Item = (ConsumerGroupId, bool)>,
+        below: u64,
+    ) -> Option<DeletedMessages> {
+        let unstarted: Vec<_> = groups.filter(|(id, _)| self.group(*id).is_none()).collect();
+        if unstarted.is_empty() || below <= self.log_start() || below > self.next_offset() {
+            return None;
+        }
+        let lost = self.count(&(self.log_start()..below)).all();
+        let (end, mut unfinished) = self
+            .deleted_messages(below)
+            .map_or((below, Vec::new()), |deleted| (deleted.end, deleted.unfinished));
+        unfinished.extend(unstarted.iter().map(|(id, _)| (*id, lost)));
+        (lost > 0).then_some(DeletedMessages { end, unfinished, unstarted })
     }
 
     /// The offsets from this one to the first that cuts neither a transaction nor a chunk with holes.

@@ -343,6 +343,9 @@ impl PartitionState {
         let messages_end = messages.map_or(offset, |messages| messages.end.min(offset));
         self.deleted_holes =
             offset - if messages_end > self.log_start { messages_end } else { self.complete_from() };
+        for (group, is_ordered) in messages.iter().flat_map(|messages| &messages.unstarted) {
+            self.groups.entry(*group).or_insert_with(|| GroupProgress::new(self.log_start, *is_ordered));
+        }
         self.log_start = offset;
         while self.chunks.front().is_some_and(|chunk| chunk.end <= self.log_start) {
             self.chunks.pop_front();
