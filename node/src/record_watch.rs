@@ -57,7 +57,7 @@ impl WaitingWatches {
     /// The reply has a result for each partition, in the order of the request.
     pub fn begin(
         &mut self,
-        peer: &Peer,
+        peer: &mut Peer,
         id: RequestId,
         request: WatchRequest,
         reply: oneshot::Sender<Vec<LocalRecords>>,

@@ -4,23 +4,18 @@
 //! and applies commands, serves and forwards requests, and returns the writes, messages and reads to execute. The node
 //! process and the simulator drive the same code.
 
-pub mod address_book;
-pub mod command;
-pub mod compaction;
-pub mod coordinator;
-pub mod frame;
-pub mod held;
-pub mod holes;
-pub mod lists;
-pub mod merge;
-pub mod open_batches;
+mod files;
+mod hosted;
+mod kernel;
+mod membership;
 mod peer;
-mod proposals;
-pub mod recovery;
-pub mod request;
+mod protocol;
+mod publish;
+mod queues;
+mod reads;
+mod routing;
 pub mod slot;
-pub mod start;
-pub mod transaction;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,13 +28,22 @@ use hcube_core::{feature, limits};
 use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 
 pub use command::PartitionId;
+pub use files::compaction::CompactionCounts;
+pub use files::merge;
 pub use frame::Frame;
+pub use kernel::start;
+pub use membership::address_book;
+pub use membership::force_recovery::recovered_in_epoch;
 pub use merge::MergePolicy;
-pub use peer::{
-    CompactionCounts, LocalRecords, OldestTransaction, Peer, ProbeMode, ReadBounds, Status,
-    recovered_in_epoch,
-};
+pub use peer::Peer;
+pub use peer::status::Status;
+pub use protocol::{command, compaction, coordinator, frame, held, recovery, request, transaction};
+pub use publish::open_batches;
+pub use queues::holes;
+pub use reads::lists;
+pub use reads::probe::{LocalRecords, ProbeMode, ReadBounds};
 pub use request::{Answer, Error, Reply, Request};
+pub use transactions::participation::OldestTransaction;
 
 use compaction::{CompactionStep, StepResult};
 use coordinator::{CoordinatorInput, CoordinatorOutput};

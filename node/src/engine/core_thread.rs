@@ -206,7 +206,7 @@ impl Core {
                 self.replies.insert(id, reply);
                 self.handle_event(Event::Request { id, request, timeout_ms, connection });
             }
-            CoreInput::Watch { id, request, reply } => self.watches.begin(&self.peer, id, request, reply),
+            CoreInput::Watch { id, request, reply } => self.watches.begin(&mut self.peer, id, request, reply),
             CoreInput::EndWatch(id) => self.watches.end(id),
             CoreInput::Invitation { incarnation, reply } => {
                 // The receiver may be gone if the connection has just closed.

@@ -1,21 +1,22 @@
-//! A cluster of peers in memory, and tests of complete requests. The modules next to this one test single decisions.
+//! A cluster of peers in memory, and tests of complete requests. The components test single decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hcube_core::ids::{ClusterId, Incarnation, NodeId, ProducerId, ShardId, TopicId, Vertex};
-use hcube_core::meta::{Founder, genesis};
+use hcube_core::ids::{NodeId, ProducerId, ShardId, TopicId, Vertex};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, slot_of};
-use hcube_log::{LogPosition, Op, RecoveredShard, Recovery, SortedFileId};
+use hcube_log::{LogPosition, SortedFileId};
 
-use super::Peer;
-use super::calls::{Call, Origin};
+use crate::kernel::calls::call::{Blocked, Call, Origin};
+use crate::kernel::fixture::{first_log, founded, positions_of};
+use crate::kernel::step::LeaderStep;
+use crate::peer::Peer;
 use crate::request::{Pull, Reply, StartPosition, StoredBatch, TopicRef};
 use crate::{Action, Answer, BatchSource, Config, Error, Event, Now, ReadPlan, Request, RequestId, start};
 
 /// Peers in memory. Each write is durable at once, and links deliver all frames in order.
-pub(super) struct TestCluster {
+pub(crate) struct TestCluster {
     pub peers: BTreeMap<NodeId, Peer>,
     pub now: Now,
     /// Nodes whose frames are lost, although their links look healthy.
@@ -26,32 +27,22 @@ pub(super) struct TestCluster {
 }
 
 /// A request as a client of the peer sends it.
-pub(super) fn call(request: Request) -> Call {
+pub(crate) fn call(request: Request) -> Call {
     Call::new(Origin::Client(RequestId(0)), request, 10_000, vec![Vertex(0)])
 }
 
-/// A batch of the producer 7.
-pub(super) fn batch(epoch: u32, sequence: u64, records: usize) -> Batch {
-    let producer = BatchProducer { id: ProducerId(7), epoch, sequence };
-    Batch::build(producer, &vec![Record { value: "text".into(), ..Record::default() }; records]).unwrap()
+/// What a peer decides about a call for a leader.
+pub(crate) fn leader_step(peer: &mut Peer, shard: ShardId, call: Call) -> Result<LeaderStep, Blocked> {
+    let id = peer.kernel.calls.insert(call);
+    let step = peer.parts.leader_step(&mut peer.kernel.context(), id, shard);
+    peer.kernel.calls.remove(id);
+    step.map(Option::unwrap)
 }
 
-/// The log of a founder before its first start.
-fn recovery(ops: Vec<Op>) -> Recovery {
-    let mut bases = BTreeMap::new();
-    let mut recovery = Recovery::default();
-    for op in ops {
-        match op {
-            Op::Base { shard, replica, base } => _ = bases.insert(shard, (replica, base)),
-            Op::HardState { shard, hard_state } => {
-                let (replica, base) = bases.remove(&shard).unwrap();
-                let recovered = RecoveredShard { replica, hard_state, base, entries: Vec::new() };
-                recovery.shards.insert(shard, recovered);
-            }
-            other => panic!("not in a new log: {other:?}"),
-        }
-    }
-    recovery
+/// A batch of the producer 7.
+pub(crate) fn batch(epoch: u32, sequence: u64, records: usize) -> Batch {
+    let producer = BatchProducer { id: ProducerId(7), epoch, sequence };
+    Batch::build(producer, &vec![Record { value: "text".into(), ..Record::default() }; records]).unwrap()
 }
 
 fn read(plan: &ReadPlan) -> Vec<StoredBatch> {
@@ -65,17 +56,10 @@ fn read(plan: &ReadPlan) -> Vec<StoredBatch> {
 impl TestCluster {
     /// Starts a cluster with two slots, and waits until each shard has its preferred leader.
     pub fn new(peers: u16) -> Self {
-        let founder = |vertex: u16| Founder {
-            incarnation: Incarnation(u128::from(vertex) + 1),
-            vertex: Vertex(vertex),
-            zone: String::new(),
-            peer_address: format!("peer-{vertex}:1"),
-            client_address: format!("peer-{vertex}:2"),
-        };
-        let meta = genesis(ClusterId(1), (0..peers).map(founder).collect(), 2, 3).unwrap();
+        let meta = founded(peers);
         let now = Now { mono_ms: 0, wall_ms: 1_700_000_000_000 };
         let start = |node: &NodeId| {
-            let recovery = recovery(start::genesis_ops(&meta, *node));
+            let recovery = first_log(start::genesis_ops(&meta, *node));
             let read = |_: LogPosition| -> std::io::Result<Bytes> { panic!("the log is empty") };
             (*node, Peer::start(Config::default(), *node, &recovery, read, now, node.0).unwrap())
         };
@@ -89,7 +73,9 @@ impl TestCluster {
             }
         }
         let leads = |cluster: &Self| {
-            meta.shards().all(|(shard, placement)| cluster.peers[&placement.leader].is_ready_leader(shard))
+            meta.shards().all(|(shard, placement)| {
+                cluster.peers[&placement.leader].kernel.replicas.is_ready_leader(shard)
+            })
         };
         cluster.wait_until(leads);
         cluster
@@ -106,12 +92,7 @@ impl TestCluster {
                 for action in peer.take_actions() {
                     match action {
                         Action::Write(write) => {
-                            let entries = write.ops.iter().map(|op| match op {
-                                Op::Append { entries, .. } => entries.len(),
-                                _ => 0,
-                            });
-                            let position = LogPosition { segment: 1, offset: 0, length: 0 };
-                            let positions = vec![position; entries.sum()];
+                            let positions = positions_of(&write);
                             events.push((*node, Event::Written { number: write.number, positions }));
                         }
                         Action::Send { to, frame } => {
@@ -129,6 +110,10 @@ impl TestCluster {
                 }
             }
         }
+    }
+
+    pub fn peer(&mut self, node: NodeId) -> &mut Peer {
+        self.peers.get_mut(&node).unwrap()
     }
 
     /// Advances the time by 100 ms.
@@ -182,23 +167,25 @@ impl TestCluster {
     /// The shard of a topic's only partition, with its leader.
     pub fn slot_of(&self, topic: &TopicRef) -> (ShardId, NodeId) {
         let shard = slot_of(&topic.name, 0, 2).into();
-        let leader = self.peers.iter().find(|(_, peer)| peer.is_ready_leader(shard));
+        let leader = self.peers.iter().find(|(_, peer)| peer.kernel.replicas.is_ready_leader(shard));
         (shard, *leader.expect("the slot has a leader").0)
     }
 
     /// A node with a replica of the shard that does not lead it.
     pub fn follower(&self, shard: ShardId) -> NodeId {
-        let follows = |peer: &Peer| peer.shards.replica(shard).is_some() && !peer.leads(shard);
+        let follows = |peer: &Peer| {
+            peer.kernel.replicas.shards.replica(shard).is_some() && !peer.kernel.replicas.leads(shard)
+        };
         *self.peers.iter().find(|(_, peer)| follows(peer)).unwrap().0
     }
 }
 
-pub(super) fn publish(topic: &TopicRef, batch: Batch) -> Request {
+pub(crate) fn publish(topic: &TopicRef, batch: Batch) -> Request {
     Request::Publish { topic: topic.clone(), partition: 0, batch }
 }
 
 /// A pull of a topic's only partition.
-pub(super) fn pull(topic: &TopicRef, from: StartPosition, wait_ms: u32) -> Pull {
+pub(crate) fn pull(topic: &TopicRef, from: StartPosition, wait_ms: u32) -> Pull {
     Pull {
         topic: topic.clone(),
         partition: 0,

@@ -1,0 +1,110 @@
+//! The one owner of the sorted files: flushes and merges, compaction, erasure, retention, and the records of snapshots.
+
+pub(crate) mod compaction;
+mod erasure;
+mod flush;
+pub mod merge;
+pub(crate) mod retention;
+mod snapshots;
+mod staging;
+
+use hcube_consensus::Envelope;
+use hcube_core::ids::{NodeId, ShardId};
+
+use self::compaction::{Compactions, decide_compactions, end_tombstone_waits};
+use self::flush::FlushQueue;
+use self::retention::LogStartSearches;
+use self::snapshots::Snapshots;
+use crate::Event;
+use crate::command::SlotCommand;
+use crate::kernel::calls::call::Origin;
+use crate::kernel::context::Context;
+use crate::kernel::notice::Notice;
+use crate::request::DiskStatus;
+
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    pub flushes: FlushQueue,
+    pub compactions: Compactions,
+    pub snapshots: Snapshots,
+    pub retention: LogStartSearches,
+}
+
+impl Files {
+    /// These slots may have deleted records from before the start.
+    pub fn new(slots: impl Iterator<Item = ShardId>) -> Self {
+        let mut files = Self::default();
+        slots.for_each(|shard| files.flushes.records_deleted(shard));
+        files
+    }
+
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+        match notice {
+            Notice::Tick => {
+                self.flushes.schedule_merges(cx);
+                self.flushes.start_next_flush(cx);
+                self.compactions.advance_compaction(cx, &mut self.flushes, &self.snapshots);
+                self.snapshots.retry_staging(cx, &mut self.flushes);
+            }
+            Notice::Review => {
+                cx.replicas.slots_led().into_iter().for_each(|shard| decide_compactions(cx, shard));
+                self.retention.apply_retention(cx);
+                self.compactions.find_due_compactions(cx, &mut self.flushes);
+            }
+            Notice::Elected(shard) => end_tombstone_waits(cx, *shard),
+            Notice::Applied {
+                shard,
+                command: SlotCommand::Close { .. } | SlotCommand::LogStart { .. },
+                ..
+            } => self.flushes.records_deleted(*shard),
+            Notice::Applied { shard, command: SlotCommand::Compact { partition, .. }, .. } => {
+                self.compactions.add_due((*shard, *partition), cx.env.now.mono_ms)
+            }
+            Notice::Restored { unused, .. } => self.flushes.delete_when_durable(unused.clone()),
+            Notice::Destroyed { shard, unused } => {
+                self.snapshots.cancel_staging(cx, *shard);
+                self.flushes.delete_when_durable(unused.clone());
+            }
+            Notice::Answered { origin: Origin::Snapshot(shard), result } => {
+                self.snapshots.records_fetched(cx, &mut self.flushes, *shard, (**result).clone())
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the disk had no space for the records of a snapshot.
+    pub fn lacks_space(&self) -> bool {
+        self.snapshots.staging.values().any(|staging| staging.is_full)
+    }
+
+    /// Handles an event of the disk.
+    pub fn disk_event(&mut self, cx: &mut Context<'_>, event: Event) {
+        match event {
+            Event::Disk { pressure, .. } => {
+                self.flushes.request(pressure);
+                self.flushes.start_next_flush(cx);
+            }
+            Event::Flushed { shard, result } => {
+                self.flushes.flushed(cx, shard, result);
+                self.compactions.advance_compaction(cx, &mut self.flushes, &self.snapshots);
+            }
+            Event::Compacted(result) => {
+                self.compactions.compaction_stepped(cx, &mut self.flushes, &self.snapshots, result)
+            }
+            Event::UnderusedSegment(file) => self.flushes.rewrite_file(cx, file),
+            Event::LogRenewed(pinning) => self.flushes.erasure.log_renewed(pinning, &cx.replicas.slots),
+            Event::Received { file, result } => self.snapshots.received(cx, &mut self.flushes, file, result),
+            other => unreachable!("not about files: {other:?}"),
+        }
+    }
+
+    pub fn offer_snapshot(&mut self, cx: &mut Context<'_>, from: NodeId, envelope: Envelope) {
+        self.snapshots.snapshot_offered(cx, &mut self.flushes, from, envelope);
+    }
+
+    pub fn disk_status(&self, cx: &Context<'_>) -> DiskStatus {
+        let partitions = cx.replicas.slots.values().flat_map(|replica| replica.slot.partitions());
+        let record_bytes = partitions.map(|(_, state)| state.remaining_bytes()).sum();
+        DiskStatus { space: cx.env.disk_space, record_bytes, is_full: cx.env.disk_full || self.lacks_space() }
+    }
+}

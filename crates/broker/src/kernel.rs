@@ -1,0 +1,113 @@
+//! The part of a peer that all features need: the time, the replicas with their logs, and the calls. It knows no component.
+
+mod apply;
+pub(crate) mod calls;
+mod checks;
+mod clock;
+pub(crate) mod context;
+mod environment;
+#[cfg(test)]
+pub(crate) mod fixture;
+mod freshness;
+pub(crate) mod notice;
+mod placement;
+pub(crate) mod proposals;
+mod raft;
+pub(crate) mod replicas;
+mod restart;
+pub mod start;
+pub(crate) mod step;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::rng::Rng;
+
+use self::calls::Calls;
+use self::clock::{SYNCHRONIZATION_MS, before_pause};
+use self::context::Context;
+use self::environment::Environment;
+use self::notice::Notice;
+use self::replicas::Replicas;
+use crate::Action;
+use crate::slot::DecisionTime;
+
+pub(crate) struct Kernel {
+    pub env: Environment,
+    pub replicas: Replicas,
+    pub calls: Calls,
+    rng: Rng,
+    pub actions: Vec<Action>,
+    pub notices: VecDeque<Notice>,
+    /// Nodes whose link broke recently, with the tick.
+    broken_links: BTreeMap<NodeId, u64>,
+    /// Bytes of publishes that this peer still accepts from leaders while its disk is full.
+    full_disk_bytes_left: u64,
+    /// When the commit indexes were last sent without entries.
+    commit_broadcast_ms: u64,
+    /// The epoch of the metadata that the local replicas match.
+    placement_epoch: u64,
+    /// Shards whose configuration has changed since the last [`Self::follow_placement`].
+    configured: BTreeSet<ShardId>,
+}
+
+impl Kernel {
+    pub fn context(&mut self) -> Context<'_> {
+        let Self { env, replicas, calls, rng, actions, notices, .. } = self;
+        Context { env, replicas, calls, rng, actions, notices }
+    }
+
+    pub fn tick(&mut self) {
+        self.env.ticks += 1;
+        self.replicas.shards.tick();
+        self.suspect_leaders();
+        self.replicas.update_freshness(&self.env);
+        self.context().retry_parked(None);
+        self.notices.push_back(Notice::Tick);
+        if self.env.ticks.is_multiple_of(self.env.config.retention_ticks) {
+            self.env.clocks.retain_members(&self.env.meta);
+            self.env.clocks.observe(self.env.now);
+            for shard in self.replicas.slots_led() {
+                let time = self.retention_time(shard);
+                self.replicas.leadership_mut(shard).expect("a leader has a replica").retention_time = time;
+            }
+            self.notices.push_back(Notice::Review);
+        }
+    }
+
+    pub fn link_up(&mut self, node: NodeId, feature_level: u32) {
+        self.env.links.insert(node, feature_level);
+        self.env.clocks.link_up(node);
+    }
+
+    pub fn link_broke(&mut self, node: NodeId) {
+        self.env.links.remove(&node);
+        self.broken_links.insert(node, self.env.ticks);
+    }
+
+    pub fn set_disk_full(&mut self, is_full: bool) {
+        if !is_full {
+            self.full_disk_bytes_left = self.env.config.full_disk_publish_bytes;
+        }
+        self.env.disk_full = is_full;
+    }
+
+    /// The time for retention by age in a shard. `None` if it may be wrong.
+    fn retention_time(&mut self, shard: ShardId) -> Option<DecisionTime> {
+        let time_ms = self.replicas.time_ms(&self.env, shard)?;
+        if failpoints::is_enabled(Failpoint::OwnClock) {
+            return Some(DecisionTime { now_ms: time_ms, keep_until_ms: 0 });
+        }
+        let now_ms = self.env.clocks.steady_ms(self.env.now, shard, time_ms);
+        let replica = self.replicas.slots.get(&shard)?;
+        if replica.slot.time_correction().is_some_and(|last| time_ms >= last.from_ms) {
+            // The correction is about to be confirmed or undone.
+            return None;
+        }
+        let led_ms = self.env.now.mono_ms - replica.leadership.ready_ms;
+        let keep_until_ms =
+            if led_ms < SYNCHRONIZATION_MS { before_pause(&replica.slot, time_ms) } else { 0 };
+        Some(DecisionTime { now_ms, keep_until_ms })
+    }
+}

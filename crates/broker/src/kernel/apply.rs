@@ -1,0 +1,219 @@
+//! Applies committed entries and snapshots, and completes the calls that wait for them.
+
+use hcube_consensus::{CommittedEntry, EntryKind, ReadIndex, Restored, Role};
+use hcube_core::ids::ShardId;
+use hcube_core::meta::command::{CommandError, Effect};
+use hcube_core::meta::{Meta, MetaCommand};
+use hcube_core::tree::CollectTree as _;
+
+use super::Kernel;
+use super::calls::call::{Call, CallId, CallState};
+use super::notice::Notice;
+use super::replicas::{Leadership, PendingCommit};
+use crate::command::SlotCommand;
+use crate::request::{Answer, Error, TopicInfo};
+use crate::slot::{Applied, SlotStateMachine};
+use crate::start::StartError;
+
+impl Kernel {
+    /// Applies an entry to the state of its shard, and completes the calls that wait for it.
+    pub fn apply(&mut self, shard: ShardId, entry: &CommittedEntry) {
+        let result = match entry.kind {
+            EntryKind::Conf { version } => {
+                self.apply_conf(shard, version);
+                Ok(Answer::Done)
+            }
+            _ if entry.data.is_empty() => Ok(Answer::Done),
+            _ if shard == ShardId::META => self.apply_metadata(entry),
+            _ => self.apply_slot(shard, entry),
+        };
+        self.complete_commits(shard, entry, &result);
+        let leadership = self.replicas.leadership_mut(shard).expect("only shards with a state apply entries");
+        let due = leadership.confirmed_reads.extract_if(.., |(index, _)| *index <= entry.index);
+        let due: Vec<CallId> = due.map(|(_, id)| id).collect();
+        if leadership.applied(entry.term) {
+            leadership.ready_ms = self.env.now.mono_ms;
+            self.notices.push_back(Notice::Elected(shard));
+            self.context().retry_parked(Some(shard));
+        }
+        due.into_iter().for_each(|id| self.confirmed(shard, id));
+    }
+
+    fn apply_conf(&mut self, shard: ShardId, version: u64) {
+        if let Some(replica) = self.replicas.slots.get_mut(&shard) {
+            replica.slot.apply_conf(version);
+        }
+        self.configured.insert(shard);
+    }
+
+    fn apply_metadata(&mut self, entry: &CommittedEntry) -> Result<Answer, Error> {
+        let command = MetaCommand::decode(entry.data.clone()).expect("the leader validated the command");
+        let deletes = matches!(command, MetaCommand::DeleteTopic { .. });
+        let outcome = std::sync::Arc::make_mut(&mut self.env.meta).apply(command);
+        // The leader raises the level only if every member supports it. Otherwise stop here; the next start reports the
+        // error.
+        let (level, known) = (self.env.meta.feature_level, self.env.config.feature_level);
+        assert!(level <= known, "{}", StartError::FeatureLevel { level, known });
+        match outcome {
+            Ok(Effect::Changed(changed)) => Ok(Answer::Changed(changed)),
+            Ok(Effect::Access { version }) => Ok(Answer::Access { version }),
+            Ok(Effect::Topic(topic)) => {
+                if deletes {
+                    self.notices.push_back(Notice::TopicsDeleted);
+                    self.context().retry_parked(None);
+                }
+                Ok(Answer::Topic(TopicInfo::from(&topic)))
+            }
+            Err(CommandError::Exists(topic)) => Err(Error::TopicExists(Box::new(TopicInfo::from(&topic)))),
+            Err(CommandError::Unknown | CommandError::Deleted) => Err(Error::UnknownTopic),
+            Err(CommandError::Conflict) => Err(Error::Conflict),
+            Err(CommandError::TooMany) => Err(Error::TooManyTopics),
+            Err(CommandError::Quota(reached)) => Err(Error::Quota(reached)),
+            Err(CommandError::Change(refusal)) => Err(Error::Change(refusal)),
+            Err(CommandError::AccessTooLarge(_)) => Err(Error::AccessTooLarge),
+            Err(CommandError::UnknownGroup) => Err(Error::UnknownGroup),
+            Err(CommandError::GroupOrder) => Err(Error::GroupOrder),
+            Err(CommandError::TooManyGroups) => Err(Error::TooManyGroups),
+        }
+    }
+
+    fn apply_slot(&mut self, shard: ShardId, entry: &CommittedEntry) -> Result<Answer, Error> {
+        let command = SlotCommand::decode(entry.data.clone()).expect("the leader validated the command");
+        let replica = self.replicas.slots.get_mut(&shard).expect("only shards with a state apply entries");
+        let applied = replica.slot.apply(entry.index, &command);
+        replica.leadership.proposals.applied(entry.index);
+        if let SlotCommand::Publish { partition, base_offset, .. } = &command {
+            replica.leadership.proposals.batch_applied(*partition, *base_offset);
+        }
+        self.notices.push_back(Notice::Applied { shard, index: entry.index, term: entry.term, command });
+        match applied {
+            Applied::NotOpen => Err(Error::UnknownTopic),
+            Applied::Publisher(publisher) => Ok(Answer::Publisher(publisher)),
+            Applied::Fenced { epoch } => Err(Error::Fenced { epoch }),
+            Applied::Transaction(result) => Ok(Answer::Transaction(result?)),
+            Applied::Done => Ok(Answer::Done),
+        }
+    }
+
+    /// Completes the calls that wait for this entry.
+    fn complete_commits(&mut self, shard: ShardId, entry: &CommittedEntry, result: &Result<Answer, Error>) {
+        let Some(waiting) = self.replicas.pending_commits.get_mut(&shard) else { return };
+        // Calls that wait for earlier entries are already completed.
+        // No entry of an earlier term can follow this one.
+        let discarded = waiting
+            .range(entry.index + 1..)
+            .take_while(|(_, calls)| calls.iter().all(|call| call.term < entry.term));
+        let last = discarded.last().map_or(entry.index, |(index, _)| *index);
+        let later = waiting.split_off(&(last + 1));
+        let due = std::mem::replace(waiting, later);
+        for PendingCommit { term, call, answer } in due.into_values().flatten() {
+            match result.clone().map(|found| answer.unwrap_or(found)) {
+                _ if self.calls.get(call).is_none() => {}
+                // Another leader has discarded the call's entry, so a retry is safe.
+                _ if term != entry.term => self.context().park(call),
+                Ok(Answer::Transaction(answer)) => {
+                    self.notices.push_back(Notice::Decided { shard, call, answer })
+                }
+                result => self.context().finish(call, result),
+            }
+        }
+    }
+
+    /// Replaces the state of a shard with a snapshot.
+    pub fn restored(&mut self, restored: Restored) {
+        let shard = restored.shard;
+        self.set_leadership(shard, None);
+        self.abandon_commits(shard);
+        if shard == ShardId::META {
+            let meta = Meta::decode(restored.data.state).expect("the leader sent valid metadata");
+            self.env.meta = std::sync::Arc::new(meta);
+            self.notices.push_back(Notice::TopicsDeleted);
+            return;
+        }
+        let state_id = self.replicas.next_state_id();
+        let replica =
+            self.replicas.slots.get_mut(&shard).expect("only shards with a state restore snapshots");
+        replica.slot =
+            SlotStateMachine::decode(&restored.data.state).expect("the leader sent a valid slot state");
+        let files = restored.data.files.into_iter().map(|file| (file.id, file)).collect_tree();
+        let before = std::mem::replace(&mut replica.files, files);
+        let unused = before.into_keys().filter(|id| !replica.files.contains_key(id)).collect();
+        replica.state_bytes = restored.data.state.len();
+
+        replica.state_id = state_id;
+        self.notices.push_back(Notice::Restored { shard, unused });
+    }
+
+    /// Handles a change of the term, the leader or the role of the local replica.
+    pub fn role_changed(&mut self, role: Role) {
+        if role.leader.is_some() {
+            self.calls.pipelines.set_term(role.shard, role.term);
+        }
+        self.set_leadership(role.shard, role.leads.then_some(role.term));
+        self.context().retry_parked(Some(role.shard));
+    }
+
+    /// Begins a leadership in this term, or ends it. This is the only place where one ends.
+    pub fn set_leadership(&mut self, shard: ShardId, term: Option<u64>) {
+        let Some(leadership) =
+            self.replicas.leadership_mut(shard).filter(|leadership| leadership.term != term)
+        else {
+            return;
+        };
+        if !std::mem::replace(leadership, Leadership { term, ..Leadership::default() }).ready {
+            return;
+        }
+        self.notices.push_back(Notice::Resigned(shard));
+        for id in self.calls.find_all(|call| {
+            call.origin.leader() == Some(shard) || call.request.shard(&self.env.meta) == shard
+        }) {
+            let Call { origin, state, .. } = self.calls[id];
+            match state {
+                _ if origin.leader() == Some(shard) => self.context().cancel(origin),
+                CallState::Markers(answer) => self.context().finish(id, Ok(Answer::Transaction(answer))),
+                CallState::ReadIndex
+                | CallState::Group
+                | CallState::GroupCommit
+                | CallState::Coordinator(_) => self.context().park(id),
+                // These need no leadership.
+                CallState::Parked
+                | CallState::Commit
+                | CallState::Disk
+                | CallState::Record
+                | CallState::Forwarded(_)
+                | CallState::Coalesced => {}
+            }
+        }
+    }
+
+    /// Ends the calls whose entries this replica will not apply. Other replicas may.
+    pub fn abandon_commits(&mut self, shard: ShardId) {
+        for PendingCommit { call, .. } in
+            self.replicas.pending_commits.remove(&shard).unwrap_or_default().into_values().flatten()
+        {
+            if self.calls.get(call).is_some() {
+                self.context().finish(call, Err(Error::OutcomeUnknown));
+            }
+        }
+    }
+
+    /// Continues a read after the leader has confirmed its leadership, once its index is applied.
+    pub fn read_confirmed(&mut self, read: ReadIndex) {
+        if self.replicas.shards.indexes(read.shard).is_some_and(|indexes| read.index <= indexes.applied) {
+            self.confirmed(read.shard, read.token);
+        } else if let Some(leadership) = self.replicas.leadership_mut(read.shard) {
+            leadership.confirmed_reads.push((read.index, read.token));
+        }
+    }
+
+    fn confirmed(&mut self, shard: ShardId, id: CallId) {
+        let Some(call) = self.calls.get_mut(id).filter(|call| call.state == CallState::ReadIndex) else {
+            return;
+        };
+        call.confirmed = true;
+        let leadership =
+            self.replicas.leadership_mut(shard).expect("a confirmation ends with its leadership");
+        leadership.confirmed_ms = leadership.confirmed_ms.max(Some(call.confirming_ms));
+        self.notices.push_back(Notice::Confirmed { shard, call: id });
+    }
+}

@@ -1,0 +1,74 @@
+//! What a peer knows about itself, the time and the cluster. Only the kernel changes it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hcube_core::consumer_group::GroupSettings;
+use hcube_core::ids::{ConsumerGroupId, NodeId, TopicId, Vertex};
+use hcube_core::meta::Meta;
+
+use super::calls::call::Blocked;
+use super::clock::Clocks;
+use crate::request::{DiskSpace, Error, TopicRef};
+use crate::{Config, Now};
+
+pub(crate) struct Environment {
+    pub config: Config,
+    pub node: NodeId,
+    pub vertex: Vertex,
+    pub now: Now,
+    pub ticks: u64,
+    pub clocks: Clocks,
+    pub meta: Arc<Meta>,
+    /// Connected nodes, with the newest feature level that each supports.
+    pub links: BTreeMap<NodeId, u32>,
+    /// Whether this process is about to stop, and must not lead any shard.
+    pub is_shutting_down: bool,
+    pub disk_full: bool,
+    pub disk_space: Option<DiskSpace>,
+}
+
+impl Environment {
+    /// Whether this node was removed from the cluster.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        !self.meta.members.contains_key(&self.node)
+    }
+
+    pub fn connected_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.links.keys().copied()
+    }
+
+    /// Checks that the partition exists.
+    pub fn check_exists(&self, topic: &TopicRef, partition: u16) -> Result<(), Blocked> {
+        match self.meta.topic_by_id(topic.id) {
+            Some(known) if known.name == topic.name && partition < known.partitions => Ok(()),
+            // The topic may have received more partitions.
+            Some(known) if known.name == topic.name && self.meta.topics_version() < topic.version => {
+                Err(Blocked::Park)
+            }
+            None if !self.meta.is_topic_gone(topic.id, topic.version) => Err(Blocked::Park),
+            _ => Err(Error::UnknownTopic.into()),
+        }
+    }
+
+    /// Checks that the consumer group exists.
+    pub fn check_group(&self, topic: TopicId, group: ConsumerGroupId) -> Result<(), Blocked> {
+        if self.group_settings(topic, group).is_some() {
+            return Ok(());
+        }
+        let is_deleted = self.meta.is_group_deleted(topic, group);
+        Err(if is_deleted { Error::UnknownGroup.into() } else { Blocked::Park })
+    }
+
+    /// The settings of a consumer group, if it exists.
+    pub fn group_settings(&self, topic: TopicId, group: ConsumerGroupId) -> Option<&GroupSettings> {
+        let topic = self.meta.topic_by_id(topic)?;
+        topic.groups.iter().find(|known| known.id == group).map(|known| &known.settings)
+    }
+
+    /// How far this peer's clock is ahead of the other peers' clocks, in milliseconds.
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.clocks.ahead_ms(self.now)
+    }
+}

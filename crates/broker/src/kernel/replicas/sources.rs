@@ -1,0 +1,70 @@
+//! Where the local replica has the records of some offsets.
+
+use hcube_core::ids::ShardId;
+
+use super::Replicas;
+use crate::BatchSource;
+use crate::command::{PartitionId, batch_of};
+use crate::request::StoredBatch;
+use crate::slot::{Chunk, ChunkLocation};
+
+impl Replicas {
+    /// Where to read the first records in some offsets; `None` if this replica does not have them.
+    pub fn sources(
+        &self,
+        shard: ShardId,
+        partition: PartitionId,
+        std::ops::Range { start: from, end }: std::ops::Range<u64>,
+        max_bytes: u64,
+        max_records: u64,
+    ) -> Option<Vec<BatchSource>> {
+        let state = self.slots.get(&shard)?.slot.partition(partition)?;
+        let (mut bytes, mut sources) = (0, Vec::new());
+        if state.chunks_from(from).next().is_none_or(|chunk| chunk.first > from) {
+            return None;
+        }
+        // Any chunk in a file may have only holes from this offset on, and any among aborted batches may be one of them.
+        let spans = state.aborted().map(|list| list.spans(from)).unwrap_or_default();
+        let may_be_aborted = |chunk: &Chunk| {
+            spans
+                .get(spans.partition_point(|span| span.end <= chunk.first))
+                .is_some_and(|span| span.start < chunk.end)
+        };
+        let mut has_record = false;
+        for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end) {
+            if has_record && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records)) {
+                break;
+            }
+            let is_batch = matches!(chunk.location, ChunkLocation::Log(_)) && chunk.holes == 0;
+            has_record |= !state.may_have_holes() || (is_batch && !may_be_aborted(chunk));
+            bytes += chunk.bytes;
+            sources.push(self.source(shard, chunk)?);
+        }
+        Some(sources)
+    }
+
+    /// Where to read a chunk.
+    pub fn source(&self, shard: ShardId, chunk: &Chunk) -> Option<BatchSource> {
+        let (base_offset, timestamp_ms) = (chunk.first, chunk.timestamp_ms);
+        match chunk.location {
+            ChunkLocation::File(id) => {
+                let file = *self.slots.get(&shard)?.files.get(&id)?;
+                Some(BatchSource::File { file, end: chunk.end, newest_ms: timestamp_ms })
+            }
+            ChunkLocation::Log(index) => match self.shards.locate(shard, index)? {
+                hcube_consensus::Located::Memory(entry) => {
+                    let batch = batch_of(&entry).expect("chunks in the log are publish commands");
+                    Some(BatchSource::Memory(StoredBatch { base_offset, timestamp_ms, batch }))
+                }
+                hcube_consensus::Located::Disk(_) => self.log_source(shard, chunk),
+            },
+        }
+    }
+
+    /// Where to read a chunk on disk, if it is in the log and written.
+    pub fn log_source(&self, shard: ShardId, chunk: &Chunk) -> Option<BatchSource> {
+        let ChunkLocation::Log(index) = chunk.location else { return None };
+        let position = self.shards.position(shard, index)?;
+        Some(BatchSource::Log { base_offset: chunk.first, timestamp_ms: chunk.timestamp_ms, position })
+    }
+}

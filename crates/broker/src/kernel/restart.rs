@@ -1,0 +1,170 @@
+//! Startup: restores the state of all shards from the log, and finds replicas that must be replaced.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hcube_consensus::Shards;
+use hcube_core::ids::{NodeId, ReplicaId, ShardId};
+use hcube_core::meta::{Meta, MetaCommand};
+use hcube_core::rng::Rng;
+use hcube_log::{LogPosition, RecoveredShard, Recovery};
+
+use super::Kernel;
+use super::calls::Calls;
+use super::clock::Clocks;
+use super::environment::Environment;
+use super::notice::Notice;
+use super::replicas::{Replicas, SlotReplica};
+use crate::command::SlotCommand;
+use crate::slot::SlotStateMachine;
+use crate::start::{Replay, StartError};
+use crate::{Config, Now, start};
+
+impl Kernel {
+    /// See [`crate::Peer::start`].
+    pub fn start(
+        config: Config,
+        node: NodeId,
+        recovery: &Recovery,
+        read: impl Fn(LogPosition) -> std::io::Result<Bytes>,
+        now: Now,
+        seed: u64,
+    ) -> Result<Self, StartError> {
+        let damaged = start::damaged_slots(recovery)?;
+        let mut rng = Rng::new(seed);
+        let mut shards = Shards::new(config.consensus.clone(), rng.next_u64());
+        let meta = restore_metadata(recovery, &read)?;
+        if meta.feature_level > config.feature_level {
+            let (level, known) = (meta.feature_level, config.feature_level);
+            return Err(StartError::FeatureLevel { level, known });
+        }
+        let vertex = meta.members.get(&node).ok_or(StartError::NotMember)?.vertex;
+        let lost_replicas = check_replicas(&meta, node, recovery, &damaged)?;
+        let mut notices = VecDeque::new();
+        for (shard, replica) in lost_replicas.iter().filter(|(shard, _)| damaged.contains(shard)) {
+            shards.write_tombstone(*shard, *replica);
+        }
+        let mut slots = BTreeMap::new();
+        for (&shard, recovered) in &recovery.shards {
+            let Some(placement) = meta.placement_of(shard) else { continue };
+            if damaged.contains(&shard) {
+                shards.write_tombstone(shard, recovered.replica);
+                notices.push_back(Notice::Destroyed {
+                    shard,
+                    unused: recovered.base.files.iter().map(|file| file.id).collect(),
+                });
+                continue;
+            }
+            let replay = start::replay(shard, recovered, &read)?;
+            if shard != ShardId::META {
+                let slot = restore_slot(shard, recovered, &replay)?;
+                let state_id = slots.len() as u64;
+                let mut replica = SlotReplica::new(recovered.replica, slot, &recovered.base.files, state_id);
+                replica.state_bytes = recovered.base.state.len();
+
+                slots.insert(shard, replica);
+            }
+            shards
+                .restore(shard, recovered, replay.replayed(recovered.base.index), placement.nodes())
+                .map_err(|error| StartError::Entry { shard, index: error.index, source: error.source })?;
+        }
+        let mut kernel = Self {
+            full_disk_bytes_left: config.full_disk_publish_bytes,
+            env: Environment {
+                config,
+                node,
+                vertex,
+                now,
+                ticks: 0,
+                clocks: Clocks::new(now),
+                meta: Arc::new(meta),
+                links: BTreeMap::new(),
+                disk_full: false,
+                is_shutting_down: false,
+                disk_space: None,
+            },
+            replicas: Replicas::new(shards, slots, lost_replicas),
+            calls: Calls::new(&mut rng),
+            rng,
+            actions: Vec::new(),
+            notices,
+            broken_links: BTreeMap::new(),
+            commit_broadcast_ms: 0,
+            placement_epoch: 0,
+            configured: BTreeSet::new(),
+        };
+        // The last committed placement may not be executed yet.
+        kernel.reconcile_replicas();
+        Ok(kernel)
+    }
+}
+
+/// Compares the replicas placed on this node with those in its log. Returns destroyed and damaged replicas, which must
+/// be replaced.
+///
+/// A replica may be missing because it is not created yet: replicas are durable before they vote. But if a settled
+/// configuration counts on it, it did exist. Then the disk has lost data, possibly including votes.
+fn check_replicas(
+    meta: &Meta,
+    node: NodeId,
+    recovery: &Recovery,
+    damaged: &BTreeSet<ShardId>,
+) -> Result<Vec<(ShardId, ReplicaId)>, StartError> {
+    let mut lost_replicas = Vec::new();
+    for (shard, placement) in meta.shards() {
+        let Some(replica) = placement.replica_on(node) else { continue };
+        let found = recovery.shards.get(&shard).map(|recovered| recovered.replica);
+        let destroyed = recovery.tombstones.contains(&(shard, replica));
+        // The log may have lost every trace of a damaged replica.
+        if destroyed || damaged.contains(&shard) {
+            lost_replicas.push((shard, replica));
+            continue;
+        }
+        if found == Some(replica) {
+            continue;
+        }
+        // The log may have a newer replica that is not in the local metadata yet.
+        let newer = found.is_some_and(|found| found > replica);
+        let is_voter = placement.settled && placement.votes(node);
+        if shard == ShardId::META || (is_voter && !newer) {
+            return Err(StartError::ReplicaLost { shard, replica });
+        }
+    }
+    Ok(lost_replicas)
+}
+
+fn restore_metadata(
+    recovery: &Recovery,
+    read: &impl Fn(LogPosition) -> std::io::Result<Bytes>,
+) -> Result<Meta, StartError> {
+    let shard = ShardId::META;
+    let recovered = recovery.shards.get(&shard).ok_or(StartError::NoMetadata)?;
+    let mut meta =
+        Meta::decode(recovered.base.state.clone()).map_err(|source| StartError::State { shard, source })?;
+    for (index, data) in start::replay(shard, recovered, read)?.commands() {
+        let command =
+            MetaCommand::decode(data).map_err(|source| StartError::Entry { shard, index, source })?;
+        // The log also has rejected commands, which change nothing.
+        let _rejected = meta.apply(command);
+    }
+    Ok(meta)
+}
+
+fn restore_slot(
+    shard: ShardId,
+    recovered: &RecoveredShard,
+    replay: &Replay,
+) -> Result<SlotStateMachine, StartError> {
+    let mut slot = SlotStateMachine::decode(&recovered.base.state)
+        .map_err(|source| StartError::State { shard, source })?;
+    for (index, data) in replay.commands() {
+        let command =
+            SlotCommand::decode(data).map_err(|source| StartError::Entry { shard, index, source })?;
+        slot.apply(index, &command);
+    }
+    for version in replay.conf_versions() {
+        slot.apply_conf(version);
+    }
+    Ok(slot)
+}

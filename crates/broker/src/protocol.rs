@@ -1,0 +1,10 @@
+//! What peers send each other, append to their logs, and pass to the threads of their node.
+
+pub mod command;
+pub mod compaction;
+pub mod coordinator;
+pub mod frame;
+pub mod held;
+pub mod recovery;
+pub mod request;
+pub mod transaction;

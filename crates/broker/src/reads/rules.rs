@@ -1,0 +1,293 @@
+//! The rules of all reads: which replica may respond, when the leader must confirm, and what a reader sees.
+
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ShardId;
+
+use crate::command::SlotCommand;
+use crate::kernel::calls::call::{Blocked, Call, CallState};
+use crate::kernel::context::Context;
+use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
+use crate::slot::PartitionState;
+use crate::transaction::Isolation;
+use crate::{ReadError, ReadFilter, ReadPlan};
+
+/// Limit of the batches in one response, in bytes.
+const PULL_BYTES_MAX: u32 = 8 << 20;
+/// A leader serves compacted topics for this many milliseconds after a confirmation of its leadership has begun.
+const CONFIRMATION_MS: u64 = 100;
+
+/// How to continue a pull.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PullStep {
+    Answer(Answer),
+    Read(ReadPlan),
+    /// Wait for a record at this offset.
+    Poll {
+        from: u64,
+    },
+    /// Only the leader can decide.
+    RedirectToLeader,
+    /// This peer is the leader and must confirm its leadership first.
+    Confirm,
+}
+
+/// Decides how to continue a pull.
+pub(crate) fn pull_step(
+    cx: &Context<'_>,
+    shard: ShardId,
+    call: &Call,
+    pull: &Pull,
+) -> Result<PullStep, Blocked> {
+    let has_replica = cx.replicas.slots.contains_key(&shard);
+    match pull.replica {
+        Some(node) if node != cx.env.node || !has_replica => return Err(Error::ReplicaNotFound.into()),
+        // The replica was removed after the sender chose this peer. The sender can choose another one.
+        None if !has_replica && call.target == Some(cx.env.node) => {
+            return Err(Error::NotLeader(None).into());
+        }
+        None if !has_replica => return Err(Blocked::Park),
+        _ => {}
+    }
+    cx.env.check_exists(&pull.topic, pull.partition)?;
+    if failpoints::is_enabled(Failpoint::ReadsAboveCommit)
+        && let Some(batch) = uncommitted(cx, shard, pull)
+    {
+        return Ok(PullStep::Answer(pulled(cx, shard, pull, batch.base_offset, vec![batch])));
+    }
+    let empty = PartitionState::default();
+    let state = state_of(cx, shard, pull).unwrap_or(&empty);
+    let (start, end) = (state.log_start(), state.end_for(pull.isolation));
+    let leads = cx.replicas.is_ready_leader(shard);
+    let is_compacted = state.is_compacted() || cx.env.meta.may_have_holes(pull.topic.id);
+    if is_compacted
+        && !leads
+        && pull.replica.is_none()
+        && !failpoints::is_enabled(Failpoint::FollowerServesCompacted)
+    {
+        // A follower cannot know whether it has values whose tombstones the leader has dropped.
+        return Ok(PullStep::RedirectToLeader);
+    }
+    // Otherwise the local state may be too old to decide.
+    let is_final = call.confirmed || pull.replica.is_some();
+    // A leader that was paused or cut off may have been replaced long ago. Even its end is wrong then: the reader may have passed
+    // holes whose keys come again after it.
+    if is_compacted && leads && !is_final && !was_just_confirmed(cx, shard) {
+        return Ok(PullStep::Confirm);
+    }
+    let read = |from: u64, timestamp_ms: u64| read_step(cx, shard, pull, from, timestamp_ms);
+    let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
+    if matches!(pull.isolation, Isolation::Unaborted | Isolation::Settled) && !is_final {
+        // Any other replica may have missed an abort.
+        return Ok(decide_later());
+    }
+    // hcube's readers stop before the last marker. Its deletion is no loss.
+    let lowest = if pull.isolation == Isolation::Visible { state.complete_from() } else { start };
+    let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
+        let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && cx.replicas.is_fresh(cx.env, shard);
+        let is_beyond = is_beyond_replica(cx, shard, pull);
+        if is_beyond && stays && !leads && !is_final {
+            // A reader that comes from the leader is a few milliseconds ahead. Under load, it would stay there for ever.
+            Ok(PullStep::Poll { from })
+        } else if from < start || is_beyond {
+            let error = Error::OutOfRange { wanted: from, log_start: start, high_watermark: end };
+            if is_final { Err(error.into()) } else { Ok(decide_later()) }
+        } else if leads || is_final || stays {
+            Ok(no_records(cx, shard, pull, from))
+        } else {
+            Ok(PullStep::RedirectToLeader)
+        }
+    };
+    match pull.from {
+        StartPosition::Offset(from) if from >= lowest && from.max(start) < end => read(from.max(start), 0),
+        StartPosition::Offset(from) if from >= lowest => no_record_at(from.max(start)),
+        StartPosition::Offset(from) => no_record_at(from),
+        StartPosition::Earliest if start < end => read(start, 0),
+        StartPosition::Earliest => no_record_at(start),
+        StartPosition::Latest if is_final => Ok(no_records(cx, shard, pull, end)),
+        StartPosition::Timestamp(timestamp_ms) if is_final => {
+            // Records that wait behind an open transaction may be older too.
+            let is_open = state.end_for(Isolation::Committed) < state.next_offset();
+            let after_all = if is_open { state.next_offset() } else { end };
+            match state.chunk_at_timestamp(timestamp_ms).map(|chunk| chunk.first.max(start)) {
+                Some(first) if first < end => read(first, timestamp_ms),
+                Some(first) => Ok(no_records(cx, shard, pull, first.min(after_all))),
+                None => Ok(no_records(cx, shard, pull, after_all)),
+            }
+        }
+        StartPosition::Latest | StartPosition::Timestamp(_) => Ok(decide_later()),
+    }
+}
+
+fn was_just_confirmed(cx: &Context<'_>, shard: ShardId) -> bool {
+    let confirmed_ms = cx.replicas.leadership(shard).and_then(|leadership| leadership.confirmed_ms);
+    confirmed_ms.is_some_and(|confirmed_ms| cx.env.now.mono_ms <= confirmed_ms + CONFIRMATION_MS)
+        || failpoints::is_enabled(Failpoint::ReplacedLeaderServesCompacted)
+}
+
+/// Plans to read from an offset, without batches that are older than the timestamp.
+fn read_step(
+    cx: &Context<'_>,
+    shard: ShardId,
+    pull: &Pull,
+    from: u64,
+    timestamp_ms: u64,
+) -> Result<PullStep, Blocked> {
+    if pull.max_records == 0 && timestamp_ms == 0 {
+        // Such a pull only returns the offsets of the partition.
+        return Ok(PullStep::Answer(pulled(cx, shard, pull, from, Vec::new())));
+    }
+    if pull.replica.is_none()
+        && state_of(cx, shard, pull).is_some_and(|state| state.may_have_deleted_values(from))
+    {
+        return Err(Blocked::Park);
+    }
+    let partition = (pull.topic.id, pull.partition);
+    let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
+    let max_records = pull.max_records.into();
+    let filter =
+        state_of(cx, shard, pull).map(|state| read_filter(state, pull.isolation, from)).unwrap_or_default();
+    let offsets = from..filter.end.unwrap_or(u64::MAX);
+    let Some(sources) = cx.replicas.sources(shard, partition, offsets, max_bytes, max_records) else {
+        if pull.replica.is_none() && !cx.replicas.leads(shard) {
+            // After a snapshot, the replica may lack records that retention is about to delete.
+            return Ok(PullStep::RedirectToLeader);
+        }
+        return Err(Error::Read("the location of the records is unknown".to_owned()).into());
+    };
+    let cuts = !failpoints::is_enabled(Failpoint::DeletedRecordsRead);
+    let log_start = if cuts { log_start(cx, shard, pull) } else { 0 };
+    let plan = ReadPlan {
+        partition,
+        from,
+        log_start,
+        timestamp_ms,
+        max_bytes,
+        max_records,
+        keeps_holes: false,
+        filter,
+        sources,
+    };
+    Ok(PullStep::Read(plan))
+}
+
+/// There are no records from this offset on: wait for one, or return an empty response.
+fn no_records(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> PullStep {
+    if pull.wait_ms > 0 {
+        PullStep::Poll { from }
+    } else {
+        PullStep::Answer(pulled(cx, shard, pull, from, Vec::new()))
+    }
+}
+
+/// Decides how to continue a pull after a read.
+pub(crate) fn read_result_step(
+    cx: &Context<'_>,
+    shard: ShardId,
+    call: &Call,
+    pull: &Pull,
+    result: Result<Vec<StoredBatch>, ReadError>,
+) -> Result<PullStep, Blocked> {
+    let batches = result.map_err(|error| match error {
+        ReadError::Late => Error::Overloaded,
+        error => Error::Read(error.to_string()),
+    })?;
+    let Some(first) = batches.first().map(|batch| batch.base_offset) else {
+        if pull.replica.is_some() && state_of(cx, shard, pull).is_some_and(PartitionState::may_have_holes) {
+            // The sender of a snapshot has removed the last records. Those that replace them are still to come from the log.
+            let from =
+                if let StartPosition::Offset(from) = pull.from { from } else { log_start(cx, shard, pull) };
+            return Ok(PullStep::Answer(pulled(cx, shard, pull, from, Vec::new())));
+        }
+        if !matches!(pull.from, StartPosition::Timestamp(_)) {
+            return Err(Error::Read("no records at the planned location".to_owned()).into());
+        }
+        // All batches are older than the requested timestamp.
+        let end = state_of(cx, shard, pull).map_or(0, |state| state.end_for(pull.isolation));
+        return Ok(no_records(cx, shard, pull, end));
+    };
+    let log_start = log_start(cx, shard, pull);
+    if first < log_start && !failpoints::is_enabled(Failpoint::DeletedRecordsRead) {
+        // Some of the records were deleted during the read.
+        return pull_step(cx, shard, call, pull);
+    }
+    let from = match pull.from {
+        StartPosition::Offset(offset) => offset,
+        _ => first.max(log_start),
+    };
+    Ok(PullStep::Answer(pulled(cx, shard, pull, from, batches)))
+}
+
+pub(crate) fn needs_leader(cx: &Context<'_>, call: &Call) -> bool {
+    let Request::Pull(pull) = &call.request else { return false };
+    // A pull that names a replica stays there.
+    if call.state != CallState::Record || pull.replica.is_some() {
+        return false;
+    }
+    let shard = call.request.shard(&cx.env.meta);
+    is_beyond_replica(cx, shard, pull) || !cx.replicas.leads(shard) && !cx.replicas.is_fresh(cx.env, shard)
+}
+
+pub(crate) fn is_beyond_replica(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> bool {
+    let next = state_of(cx, shard, pull).map_or(0, PartitionState::next_offset);
+    pull.replica.is_none() && matches!(pull.from, StartPosition::Offset(from) if from > next)
+}
+
+/// [`Failpoint::ReadsAboveCommit`]: returns a batch that may not be committed.
+fn uncommitted(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> Option<StoredBatch> {
+    let end = state_of(cx, shard, pull)?.next_offset();
+    let indexes = cx.replicas.shards.indexes(shard).filter(|_| pull.from == StartPosition::Offset(end))?;
+    (indexes.applied + 1..=indexes.last).find_map(|index| {
+        let hcube_consensus::Located::Memory(entry) = cx.replicas.shards.locate(shard, index)? else {
+            return None;
+        };
+        match SlotCommand::decode(entry).ok()? {
+            SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, .. }
+                if partition == (pull.topic.id, pull.partition) && base_offset == end =>
+            {
+                Some(StoredBatch { base_offset, timestamp_ms, batch })
+            }
+            _ => None,
+        }
+    })
+}
+
+fn state_of<'c>(cx: &'c Context<'_>, shard: ShardId, pull: &Pull) -> Option<&'c PartitionState> {
+    cx.replicas.slots.get(&shard)?.slot.partition((pull.topic.id, pull.partition))
+}
+
+fn log_start(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> u64 {
+    state_of(cx, shard, pull).map_or(0, PartitionState::log_start)
+}
+
+/// The response to a pull, with the current offsets of the partition.
+pub(crate) fn pulled(
+    cx: &Context<'_>,
+    shard: ShardId,
+    pull: &Pull,
+    from: u64,
+    batches: Vec<StoredBatch>,
+) -> Answer {
+    let state = state_of(cx, shard, pull);
+    Answer::Pulled {
+        from,
+        batches,
+        high_watermark: state.map_or(0, |state| state.end_for(pull.isolation)),
+        log_start: log_start(cx, shard, pull),
+        ends: state.and_then(PartitionState::isolated_ends),
+    }
+}
+
+/// What a reader must not see from an offset on.
+fn read_filter(state: &PartitionState, isolation: Isolation, from: u64) -> ReadFilter {
+    let Some(list) = state.aborted() else { return ReadFilter::default() };
+    let end = state.end_for(isolation);
+    let hidden = if isolation == Isolation::Uncommitted { 0..0 } else { from..end };
+    ReadFilter {
+        end: Some(end),
+        aborted: list.within(&hidden).and(state.open_records().filter(|_| isolation == Isolation::Settled)),
+        reports_last_hole: isolation != Isolation::Visible,
+    }
+}
+
+#[cfg(test)]
+mod tests;
