@@ -50,6 +50,8 @@ claim_target_dir() {
             touch -c -d "@$time" -- "$path"
         done
     fi
+    # For a file outside of its package, cargo would go on watching the copy in the other clone.
+    { grep -rlZE --include='*.rs' --exclude-dir=target 'include_str!\("(\.\./)+(docs|demo)/' . || true; } | xargs -0 -r touch -c --
     printf '%s\n' "$PWD" >"$CARGO_TARGET_DIR/built-from"
 }
 

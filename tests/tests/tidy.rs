@@ -1,5 +1,7 @@
 //! House rules that a test can check. A failure lists all violations with what to do.
 
+#[path = "tidy/broker.rs"]
+mod broker;
 #[path = "tidy/builds.rs"]
 mod builds;
 #[path = "tidy/docs.rs"]

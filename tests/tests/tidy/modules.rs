@@ -8,7 +8,7 @@ use crate::{assert_none, product_code, rust_sources};
 const COMMON_NAMES: &[&str] = &["Config", "Error", "Result"];
 
 /// Packages whose modules add methods to a type of their parent, which holds the state of all of them.
-const SHARED_STATE: &[&str] = &["cli", "crates/broker", "crates/consensus", "crates/log"];
+const SHARED_STATE: &[&str] = &["cli", "crates/consensus", "crates/log"];
 
 /// The modules that every protocol of a peer uses, and what belongs to a single protocol.
 const SERVICE: &str = "node/src/service";
@@ -186,7 +186,7 @@ fn cycle(start: &str, imports: &Imports) -> Option<Vec<String>> {
 }
 
 /// The modules of each crate with their imports. A module may define a part of its parent's state, and so import itself.
-fn imports_by_crate(sources: &[(String, String)]) -> BTreeMap<&str, Imports> {
+pub fn imports_by_crate(sources: &[(String, String)]) -> BTreeMap<&str, Imports> {
     let code: Vec<String> = sources.iter().map(|(_, source)| product_code(source)).collect();
     let mut crates: BTreeMap<&str, Modules<'_>> = BTreeMap::new();
     for ((path, _), code) in sources.iter().zip(&code) {
