@@ -10,7 +10,7 @@ use hcube_core::ids::TopicId;
 use hcube_core::key::{KeyDigest, KeyHasher};
 use tokio::time::Instant;
 
-use super::table::{KeyTable, LastRecord};
+use super::table::{LastRecord, LastRecords};
 use crate::service::error::not_ready;
 use crate::service::key_layout::KeyLayout;
 use crate::service::reader::{TopicChunk, damaged};
@@ -40,7 +40,7 @@ pub(super) struct KeyIndex {
 
 #[derive(Debug, Default)]
 struct IndexState {
-    table: KeyTable,
+    table: LastRecords,
     /// The next offset to read.
     next: u64,
     /// The index may lack keys until it has reached this offset. A record that was compacted away has its successor before it.

@@ -28,7 +28,7 @@ pub(super) async fn decode<T: Send + 'static>(
     if is_large { run_expanding(run).await } else { run_blocking(bytes, run).await }
 }
 
-pub(super) enum KeyRead {
+pub(super) enum OffsetRead {
     Found(Message),
     Gone { high_watermark: u64 },
 }
@@ -37,8 +37,8 @@ pub(super) async fn read_at(
     reader: &TopicReader,
     partition: u16,
     offset: Option<u64>,
-) -> Result<KeyRead, Problem> {
-    let Some(offset) = offset else { return Ok(KeyRead::Gone { high_watermark: 0 }) };
+) -> Result<OffsetRead, Problem> {
+    let Some(offset) = offset else { return Ok(OffsetRead::Gone { high_watermark: 0 }) };
     let chunk = reader.read(partition, StartPosition::Offset(offset), ONE).await?;
     let frame = chunk.stored_frames()?.into_iter().next().filter(|_| chunk.from == offset);
     let messages = frame
@@ -47,5 +47,5 @@ pub(super) async fn read_at(
         .map_err(|error| damaged(&error))?;
     Ok(messages
         .and_then(|mut messages| messages.pop())
-        .map_or(KeyRead::Gone { high_watermark: chunk.high_watermark }, KeyRead::Found))
+        .map_or(OffsetRead::Gone { high_watermark: chunk.high_watermark }, OffsetRead::Found))
 }

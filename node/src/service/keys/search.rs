@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::cache::{IndexCache, IndexShortage};
 use super::index::{IndexId, KeyIndex, indexing};
-use super::read::{CONCURRENCY, END, KeyRead, SCAN, SCAN_TIME, decode, read_at};
+use super::read::{CONCURRENCY, END, OffsetRead, SCAN, SCAN_TIME, decode, read_at};
 use super::{lock, withheld};
 use crate::service::key_layout::KeyLayout;
 use crate::service::reader::TopicReader;
@@ -121,12 +121,12 @@ impl<'s> KeySearch<'s> {
                 read = read_at(reader, partition, guess).await?;
             }
             match read {
-                KeyRead::Found(message) => return Ok(Some(message)),
+                OffsetRead::Found(message) => return Ok(Some(message)),
                 // The successor of the message is stored before this offset, unless it is a tombstone that is gone too.
-                KeyRead::Gone { high_watermark } if high_watermark > offsets.end => {
+                OffsetRead::Gone { high_watermark } if high_watermark > offsets.end => {
                     offsets.end = high_watermark
                 }
-                KeyRead::Gone { .. } => return Ok(None),
+                OffsetRead::Gone { .. } => return Ok(None),
             }
         }
     }

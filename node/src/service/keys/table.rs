@@ -27,14 +27,14 @@ pub(super) struct LastRecord {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct KeyTable {
+pub(super) struct LastRecords {
     /// Sorted rows, by the lowest digest that they may have.
     pages: BTreeMap<Packed, Vec<Row>>,
     /// Rows that the pages have room for.
     capacity: usize,
 }
 
-impl KeyTable {
+impl LastRecords {
     pub fn bytes(&self) -> usize {
         self.capacity * size_of::<Row>() + self.pages.len() * PAGE_BYTES
     }
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn the_table_is_a_small_map() {
         let digest = |key: u64| KeyHasher::new(1).digest(&key.to_le_bytes());
-        let mut table = KeyTable::default();
+        let mut table = LastRecords::default();
         let mut model = BTreeMap::new();
         for keep_from in [40_000 << 36, 49_990 << 36, 0] {
             for step in 0..50_000 {

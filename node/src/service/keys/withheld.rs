@@ -11,7 +11,7 @@ use hcube_broker::slot::OpenTransaction;
 use hcube_broker::transaction::Isolation;
 use tokio::time::Instant;
 
-use super::read::{KeyRead, SCAN, SCAN_TIME, decode, read_at};
+use super::read::{OffsetRead, SCAN, SCAN_TIME, decode, read_at};
 use crate::service::error::not_ready;
 use crate::service::reader::{TopicChunk, TopicReader, damaged};
 
@@ -71,8 +71,8 @@ pub(super) async fn latest(
                 }
             }
             return Ok(match read_at(reader, partition, Some(*offset)).await? {
-                KeyRead::Found(message) => Some(message),
-                KeyRead::Gone { .. } => None,
+                OffsetRead::Found(message) => Some(message),
+                OffsetRead::Gone { .. } => None,
             });
         }
         return Ok(None);

@@ -320,3 +320,34 @@ async fn a_watch_learns_of_values_that_are_removed_without_a_tombstone() {
     publish(&cube, "c", 1).await;
     assert_eq!(connected.next().await.0, "c1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_reads_end_although_only_two_indexes_fit() {
+    let config = hcube_node::server::Config { key_bytes_max: 1 << 20, ..Default::default() };
+    let cube = &TestHypercube::with_config(1, config).await;
+    cube.create("t", 8).await;
+    for first in (0..15_000).step_by(5_000) {
+        let lines: String = (first..first + 5_000)
+            .map(|key| json!({ "key": key.to_string(), "value": "v".repeat(150) }).to_string() + "\n")
+            .collect();
+        for partition in 0..8 {
+            let request = cube
+                .post(0, &format!("{TOPIC}/messages?partition={partition}"))
+                .header("content-type", "application/x-ndjson");
+            assert_eq!(send(request.body(lines.clone())).await.status, 200);
+        }
+    }
+    let read = async |query: String| {
+        let attempt = async || {
+            Some(send(cube.get(0, &format!("{TOPIC}/keys/7{query}"))).await)
+                .filter(|read| read.code() != "not-ready")
+        };
+        eventually("the read ends", attempt).await
+    };
+    for found in
+        futures_util::future::join_all((0..8).map(|partition| read(format!("?partition={partition}")))).await
+    {
+        assert_eq!(found.status, 200, "{}", found.text());
+    }
+    assert_eq!(read(String::new()).await.code(), "limit-reached");
+}
