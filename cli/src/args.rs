@@ -498,7 +498,7 @@ mod tests {
             "hcube subscribe a --no-ack",
             "hcube subscribe a --group g --key k",
             "hcube publish a -K: --key-field id",
-            "hcube group delete g",
+            "hcube group delete",
             "hcube ack a g",
             "hcube ack a g 0:1",
             "hcube ack a g l0-51-0-1 --retry --release",
