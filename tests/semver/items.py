@@ -33,6 +33,8 @@ class Surface:
         # The types in signatures. Programs use them even if they are not exported.
         self.mentioned: list[tuple[str, Found]] = []
         self.described: set[int] = set()
+        # The parameters of the current type that have a default. Programs need not name them, so they count as that default.
+        self.defaults: Json = {}
 
     def lines(self) -> Iterator[str]:
         yield from self.describe(self.root[1]["name"], *self.root)
@@ -50,18 +52,28 @@ class Surface:
             return self.defined.get((summary["kind"], *summary["path"]))
         return next(((crate, item) for item in members(crate, [key])), None)
 
+    def has_default(self, node: Any) -> bool:
+        """Whether an item of a list declares, bounds or passes such a parameter."""
+        match node:
+            case {"name": name} | {"type": {"generic": name}} | {"bound_predicate": {"type": {"generic": name}}}:
+                return name in self.defaults
+        return False
+
     def text(self, crate: Json, node: Any) -> str:
         """A type or a bound, without IDs and without the modules in which types are defined."""
         if isinstance(node, list):
-            return ", ".join(self.text(crate, one) for one in node)
+            return ", ".join(self.text(crate, one) for one in node if not self.has_default(one))
         if not isinstance(node, dict):
             return str(node)
+        if node.get("generic") in self.defaults:
+            return self.text(crate, self.defaults[node["generic"]])
         if "id" in node:
             path = crate["paths"].get(str(node["id"]), {"path": ["", node["path"]]})["path"]
             name = f"{path[0]}::{path[-1]}"
             if found := self.find(crate, node["id"]):
                 self.mentioned.append((name, found))
-            return f"{name}<{self.text(crate, node['args'])}>" if node["args"] else name
+            arguments = self.text(crate, node["args"] or "")
+            return f"{name}<{arguments}>" if arguments else name
         wrappers = ("resolved_path", "primitive", "generic", "type", "angle_bracketed", "args")
         parts = ((key, self.text(crate, value)) for key, value in node.items() if value or key == "tuple")
         return " ".join(text if key in wrappers else f"{key}({text})" for key, text in parts if text or key == "tuple")
@@ -69,6 +81,10 @@ class Surface:
     def describe(self, path: str, crate: Json, item: Json) -> Iterator[str]:
         self.described.add(id(item))
         [(kind, inner)] = item["inner"].items()
+        outer = self.defaults
+        if kind in ("struct", "enum"):
+            parameters = ((one["name"], one["kind"].get("type", {}).get("default")) for one in inner["generics"]["params"])
+            self.defaults = {name: default for name, default in parameters if default}
         yield f"{path} is a {kind} {self.text(crate, inner.get('generics', ''))}".rstrip()
         is_closed = "non_exhaustive" not in item["attrs"]
         children: list[Json] = []
@@ -106,6 +122,7 @@ class Surface:
             yield from self.describe(f"{path}::{child['name']}", crate, child)
         for block in members(crate, inner.get("impls", [])):
             yield from self.implementation(path, crate, block["inner"]["impl"])
+        self.defaults = outer
 
     def module(self, path: str, crate: Json, ids: list[int | None]) -> Iterator[str]:
         for item in members(crate, ids):

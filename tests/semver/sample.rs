@@ -49,6 +49,11 @@ pub trait BrokenTrait {
     fn required();
 }
 
+#[cfg(old)]
+pub struct Generalized(pub u8);
+#[cfg(new)]
+pub struct Generalized<T = u8>(pub T);
+
 pub use private::BrokenMethod;
 
 mod private {
