@@ -344,7 +344,9 @@ impl PartitionState {
         self.deleted_holes =
             offset - if messages_end > self.log_start { messages_end } else { self.complete_from() };
         for (group, is_ordered) in messages.iter().flat_map(|messages| &messages.unstarted) {
-            self.groups.entry(*group).or_insert_with(|| GroupProgress::new(self.log_start, *is_ordered));
+            self.groups
+                .entry(*group)
+                .or_insert_with(|| GroupProgress::unstarted(self.log_start, *is_ordered));
         }
         self.log_start = offset;
         while self.chunks.front().is_some_and(|chunk| chunk.end <= self.log_start) {

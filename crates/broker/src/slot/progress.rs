@@ -21,6 +21,8 @@ pub const OPEN_RECORDS_MAX: u64 = 10_000;
 pub(super) const PROGRESS_BYTES: usize = 100;
 /// Maximum size of a run in the encoded state, without the reason of a dead one.
 const RUN_BYTES: usize = 48;
+/// The fence of a progress that only counts losses. No change has this index, because the opening of its partition comes first.
+const UNSTARTED: u64 = 1;
 /// In an ordered group, the outcomes of a leased run can split it into so many.
 const SPLITS: usize = 4;
 /// Limit of the records that are handed out together after they failed once. A consumer that crashed may have failed
@@ -180,8 +182,19 @@ impl GroupProgress {
         }
     }
 
+    /// Counts the losses of a group before its first change. That change may still be [`GroupChange::Start`].
+    pub(super) fn unstarted(start: u64, ordered: bool) -> Self {
+        Self { fence: UNSTARTED, ..Self::new(start, ordered) }
+    }
+
     /// Applies a change.
     pub fn apply(&mut self, context: &ChangeContext, change: &GroupChange) {
+        if self.fence == UNSTARTED {
+            self.fence = 0;
+            if let GroupChange::Start { at } = change {
+                *self = Self::new((*at).clamp(context.log_start, context.next_offset), self.ordered);
+            }
+        }
         match change {
             GroupChange::Take { holder, first, end } => self.take(context, *holder, &(*first..*end)),
             GroupChange::Settle { outcome, lease, first, end } => {

@@ -187,3 +187,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_deletion_before_the_first_change_does_not_decide_the_start() {
+    let mut log = Log { progress: GroupProgress::unstarted(0, true), index: 5 };
+    log.progress.truncate_below(3, u64::MAX);
+    assert_eq!(log.progress.expired, 3);
+    log.apply(&GroupChange::Start { at: 20 });
+    log.apply(&GroupChange::Start { at: 30 });
+    assert_eq!(log.progress, GroupProgress::new(20, true));
+}
