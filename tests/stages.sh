@@ -2,8 +2,8 @@
 # match `filter`, without the parts that tests/tiers.sh leaves out. Needs tests/cargo.sh.
 
 readonly stages=(
-    fmt tidy unit clippy features deny scripts workflows simulation failpoints demo console processes verify packages kubernetes
-    minikube kafka semver dist
+    fmt tidy unit clippy features deny scripts workflows simulation failpoints demo console processes model verify packages
+    kubernetes minikube kafka semver dist
 )
 readonly quick_stages=(fmt tidy unit)
 # Those that can run some of their tests.
@@ -55,6 +55,7 @@ stage_scripts() {
     python3 -m pip install --quiet --upgrade --no-compile --target "$tools" "${packages[@]}"
     "$tools/bin/ruff" check --no-cache .
     PYTHONPATH=$tools python3 -m mypy --strict --cache-dir /dev/null tests/kafka tests/bench tests/semver
+    PYTHONPATH=$tools python3 -m mypy --strict --cache-dir /dev/null tests/model
     go -C tests/kafka vet ./...
     git grep -lzE '^#!/(usr/bin/env bash|bin/sh)$' -- ':!*.rs' ':!*.md' | xargs -0 shellcheck -x -P SCRIPTDIR -S warning
 }
@@ -115,6 +116,12 @@ stage_processes() {
     install_command mvn maven default-jdk-headless
     build_beside_programs hcube-examples orders
     nextest processes --filterset "$(selected_tests processes)" -- "${filter[@]}"
+}
+
+# Sequences of all operations, applied to a model and to five peers.
+stage_model() {
+    build_programs
+    tests/model/run --completeness --replay tests/model/regressions.txt --seeds 0..16 --steps 25 --parallel 40 --shrink 0
 }
 
 # All faults at once: peers are killed, paused, disconnected, wiped, added and removed while numbered records are published.
