@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_broker::{Error, Event, LocalRecords, PublishConnection, Reply, Request, RequestId, Status};
+use hcube_broker::{
+    Error, Event, LocalRecords, PublishConnection, Reply, Request, RequestId, Status, WatchRequest,
+};
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::meta::Meta;
 use hcube_log::identity::MemberIdentity;
@@ -13,7 +15,6 @@ use tokio::sync::{oneshot, watch};
 use crate::core_runtime::CoreRuntime;
 use crate::inbox::{ClientRequest, CoreInput, CoreSender};
 use crate::metrics::Metrics;
-use crate::record_watch::WatchRequest;
 
 /// Limit of the client requests in flight. More are refused.
 const REQUESTS_MAX: usize = 10_000;

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use hcube_broker::start::Invitation;
-use hcube_broker::{Event, Frame, LocalRecords, PublishConnection, Reply, Request, RequestId};
+use hcube_broker::{Event, Frame, LocalRecords, PublishConnection, Reply, Request, RequestId, WatchRequest};
 use hcube_core::ids::{Incarnation, NodeId};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::metrics::{Metrics, Queue};
-use crate::record_watch::WatchRequest;
 
 #[derive(Debug)]
 pub(crate) enum CoreInput {
@@ -26,7 +25,7 @@ pub(crate) enum CoreInput {
     },
     /// A request of a client of this peer.
     Request(ClientRequest),
-    /// Begins a watch, see [`crate::record_watch`].
+    /// Begins a watch, see [`Event::Watch`].
     Watch {
         id: RequestId,
         request: WatchRequest,

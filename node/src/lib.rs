@@ -28,7 +28,6 @@ mod metrics;
 mod node;
 mod own_addresses;
 mod port_tls;
-mod record_watch;
 pub mod run;
 pub mod server;
 mod service;

@@ -42,6 +42,7 @@ pub use publish::open_batches;
 pub use queues::holes;
 pub use reads::lists;
 pub use reads::probe::{LocalRecords, ProbeMode, ReadBounds};
+pub use reads::watch::{WatchRequest, WatchedPartition, WatchedTopic};
 pub use request::{Answer, Error, Reply, Request};
 pub use transactions::participation::OldestTransaction;
 
@@ -154,6 +155,11 @@ pub enum Event {
     Request { id: RequestId, request: Request, timeout_ms: u32, connection: Option<PublishConnection> },
     /// The client has disconnected and needs no response.
     Cancel(RequestId),
+    /// A client looks for records in the local replicas. One [`Action::Watched`] follows. A watch that waits does not notice
+    /// deletions, or that its follower falls behind, so end it now and then.
+    Watch { id: RequestId, request: WatchRequest },
+    /// A watch no longer waits for records.
+    EndWatch(RequestId),
     /// The process is about to stop: transfer all leaderships.
     ShuttingDown,
     /// A write is complete, and durable if [`Write::sync`] is set. Reported in order.
@@ -224,6 +230,8 @@ pub enum Action {
     Send { to: NodeId, frame: Frame },
     /// Respond to a client.
     Reply { id: RequestId, reply: Reply },
+    /// Respond to a watch, with a result for each partition in the order of the request.
+    Watched { id: RequestId, found: Vec<LocalRecords> },
     /// Read batches, then report [`Event::ReadDone`].
     Read { token: ReadToken, plan: ReadPlan },
     /// Read log entries for a follower, then report [`Event::Fetched`].

@@ -6,8 +6,6 @@ mod components;
 mod serve;
 pub(crate) mod status;
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use hcube_consensus::Ready;
 use hcube_core::ids::NodeId;
@@ -15,12 +13,9 @@ use hcube_core::meta::MemberAddresses;
 use hcube_log::{LogPosition, Recovery};
 
 use self::components::Components;
-use crate::command::PartitionId;
 use crate::kernel::Kernel;
 use crate::kernel::calls::call::{Call, Origin};
 use crate::membership::transfer_leaderships;
-use crate::reads::probe::{LocalRecords, ProbeMode, probe};
-use crate::request::TopicRef;
 use crate::routing::forwarded_request;
 use crate::start::StartError;
 use crate::{Action, Config, Event, Frame, Now};
@@ -76,6 +71,8 @@ impl Peer {
                 kernel.context().start_call(Call { connection, ..call });
             }
             Event::Cancel(id) => kernel.context().cancel(Origin::Client(id)),
+            Event::Watch { id, request } => parts.reads.watches.begin(&mut kernel.context(), id, request),
+            Event::EndWatch(id) => parts.reads.watches.end(&mut kernel.context(), id),
             Event::ShuttingDown => {
                 kernel.env.is_shutting_down = true;
                 transfer_leaderships(&mut kernel.context());
@@ -116,6 +113,7 @@ impl Peer {
         if self.kernel.send_commits() {
             self.run_raft();
         }
+        self.parts.reads.watches.wake(&mut self.kernel.context());
         std::mem::take(&mut self.kernel.actions)
     }
 
@@ -135,16 +133,6 @@ impl Peer {
     /// Whether this node was removed from the cluster.
     pub fn is_removed(&self) -> bool {
         self.kernel.env.is_removed()
-    }
-
-    /// Looks for records from an offset on.
-    pub fn probe(&mut self, topic: &TopicRef, partition: u16, from: u64, mode: ProbeMode) -> LocalRecords {
-        probe(&self.kernel.context(), topic, partition, from, mode)
-    }
-
-    /// See [`Reads::take_appended`].
-    pub fn take_appended(&mut self) -> BTreeSet<PartitionId> {
-        self.parts.reads.take_appended()
     }
 
     fn handle_frame(&mut self, from: NodeId, frame: Frame) {

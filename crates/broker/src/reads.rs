@@ -1,10 +1,11 @@
-//! Pulls: reading records from the local replica, and long polls for records that do not exist yet.
+//! Pulls and watches: reading records from the local replica, and waiting for records that do not exist yet.
 
 pub(crate) mod copies;
 pub(crate) mod describe;
 pub mod lists;
 pub(crate) mod probe;
 mod rules;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use hcube_core::ids::ShardId;
 
 use self::copies::fetched;
 use self::rules::{PullStep, is_beyond_replica, needs_leader, pull_step, pulled, read_result_step};
+use self::watch::Watches;
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState};
 use crate::kernel::context::Context;
@@ -26,17 +28,16 @@ const READ_TRIES: u32 = 5;
 pub(crate) struct Reads {
     /// Long polls, by the partition whose next record they wait for.
     polls: BTreeMap<PartitionId, BTreeSet<CallId>>,
-    /// See [`crate::Peer::take_appended`].
-    appended: BTreeSet<PartitionId>,
+    pub watches: Watches,
 }
 
 impl Reads {
     pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+        self.watches.notice(cx, notice);
         match notice {
             Notice::Tick => self.redirect_stale_polls(cx),
             Notice::Applied { command: SlotCommand::Publish { partition, .. }, .. } => {
                 self.wake_polls(cx, *partition);
-                self.appended.insert(*partition);
             }
             Notice::Applied { shard, command: SlotCommand::Close { .. }, .. }
             | Notice::Restored { shard, .. } => {
@@ -177,12 +178,6 @@ impl Reads {
             let shard = call.request.shard(&cx.env.meta);
             self.pull(cx, id, shard);
         }
-    }
-
-    /// The partitions for which this peer has applied a batch or a marker since the last call. Snapshots, deletions and the loss of
-    /// a leader are not reported, so a reader that waits has to probe again now and then.
-    pub fn take_appended(&mut self) -> BTreeSet<PartitionId> {
-        std::mem::take(&mut self.appended)
     }
 
     fn take_polls(&mut self, cx: &mut Context<'_>, shard: ShardId) -> Vec<CallId> {

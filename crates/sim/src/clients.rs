@@ -12,6 +12,7 @@ mod pipelined;
 mod publisher;
 mod subscriber;
 pub(crate) mod transactional;
+pub(crate) mod watcher;
 mod workers;
 
 use std::collections::BTreeMap;

@@ -72,6 +72,8 @@ pub struct CompactionReport {
     pub removed: u64,
     /// Tables of readers that were compared with the log.
     pub tables: u64,
+    /// Ends of partitions that watches have reported.
+    pub caught_up: u64,
     /// Faults and storage events.
     pub events: EventCounters,
 }

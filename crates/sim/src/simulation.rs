@@ -10,7 +10,9 @@ mod reset_founder;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_broker::coordinator::CoordinatorOutput;
-use hcube_broker::{Config, Event, Now, PublishConnection, Reply, Request, RequestId};
+use hcube_broker::{
+    Config, Event, LocalRecords, Now, PublishConnection, Reply, Request, RequestId, WatchRequest,
+};
 use hcube_core::ids::Incarnation;
 use hcube_core::meta::Meta;
 
@@ -94,6 +96,8 @@ pub(crate) struct Simulation {
     /// Pairs of machines that were ever linked.
     ever_linked: BTreeSet<(usize, usize)>,
     pub replies: BTreeMap<RequestId, Reply>,
+    /// The responses to watches.
+    pub watched: Vec<(RequestId, Vec<LocalRecords>)>,
     /// How often each machine sent each batch to each node.
     #[cfg(test)]
     pub sent_batches: BTreeMap<(usize, hcube_core::ids::NodeId, u64), u64>,
@@ -123,6 +127,7 @@ impl Simulation {
             no_losses_before_us: 0,
             ever_linked: BTreeSet::new(),
             replies: BTreeMap::new(),
+            watched: Vec::new(),
             #[cfg(test)]
             sent_batches: BTreeMap::new(),
         };
@@ -263,6 +268,15 @@ impl Simulation {
         self.next_request += 1;
         let id = RequestId(self.next_request);
         self.handle_event(at, Event::Request { id, request, timeout_ms, connection: Some(connection) });
+        id
+    }
+
+    /// Begins a watch, and ends it after `wait_us`.
+    pub fn watch(&mut self, at: usize, request: WatchRequest, wait_us: u64) -> RequestId {
+        self.next_request += 1;
+        let id = RequestId(self.next_request);
+        self.schedule(at, 0, ScheduledEvent::Event(Event::Watch { id, request }));
+        self.schedule(at, wait_us, ScheduledEvent::Event(Event::EndWatch(id)));
         id
     }
 

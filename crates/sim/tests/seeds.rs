@@ -174,6 +174,7 @@ fn compacted_topics_keep_their_tables_under_all_faults() {
         ("records", sum(|r| r.records)),
         ("removed records", sum(|r| r.removed)),
         ("steps", sum(|r| r.events.compaction_steps)),
+        ("ends that watches reported", sum(|r| r.caught_up)),
         ("tables of readers", sum(|r| r.tables)),
         ("batches received by restoring replicas", sum(|r| r.events.received_batches)),
         ("crashes", sum(|r| r.events.crashes)),

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use hcube_broker::coordinator::CoordinatorInput;
-use hcube_broker::{Action, BatchSource, Event, Peer, ReadPlan, Reply, RequestId, Status};
+use hcube_broker::{Action, BatchSource, Event, LocalRecords, Peer, ReadPlan, Reply, RequestId, Status};
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_storage::Storage;
@@ -25,7 +25,6 @@ use super::readers::ReadJob;
 use crate::inbox::{ClientRequest, CoreInput, CoreReceiver};
 use crate::links::Links;
 use crate::metrics::{Metrics, Queue};
-use crate::record_watch::WaitingWatches;
 
 /// Maximum number of inputs per turn. A larger batch would delay the actions of its first inputs.
 const BATCH_MAX: usize = 64;
@@ -69,9 +68,10 @@ pub(super) struct Core {
     internal_events: VecDeque<Event>,
     outputs: Outputs,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
-    watches: WaitingWatches,
+    watches: BTreeMap<RequestId, oneshot::Sender<Vec<LocalRecords>>>,
     /// Replies of this turn. They are sent together at its end, because the first one may wake another thread.
     replies_due: Vec<(RequestId, Reply)>,
+    watches_due: Vec<(RequestId, Vec<LocalRecords>)>,
     /// Likewise for the coordinator.
     coordinator_due: Vec<CoordinatorInput>,
     status: watch::Sender<Arc<Status>>,
@@ -109,8 +109,9 @@ impl Core {
             internal_events: VecDeque::new(),
             outputs,
             replies: BTreeMap::new(),
-            watches: WaitingWatches::default(),
+            watches: BTreeMap::new(),
             replies_due: Vec::new(),
+            watches_due: Vec::new(),
             coordinator_due: Vec::new(),
             status,
             status_updated,
@@ -206,8 +207,12 @@ impl Core {
                 self.replies.insert(id, reply);
                 self.handle_event(Event::Request { id, request, timeout_ms, connection });
             }
-            CoreInput::Watch { id, request, reply } => self.watches.begin(&mut self.peer, id, request, reply),
-            CoreInput::EndWatch(id) => self.watches.end(id),
+            // Watches do not change the status.
+            CoreInput::Watch { id, request, reply } => {
+                self.watches.insert(id, reply);
+                self.peer.handle_event(self.clock.now(), Event::Watch { id, request });
+            }
+            CoreInput::EndWatch(id) => self.peer.handle_event(self.clock.now(), Event::EndWatch(id)),
             CoreInput::Invitation { incarnation, reply } => {
                 // The receiver may be gone if the connection has just closed.
                 let _gone = reply.send(self.peer.invitation(incarnation));
@@ -251,7 +256,9 @@ impl Core {
                 let _gone = sender.send(reply);
             }
         }
-        self.watches.wake(&mut self.peer);
+        for (id, found) in self.watches_due.drain(..) {
+            let _gone = self.watches.remove(&id).expect("a watch has one response").send(found);
+        }
     }
 
     fn execute(&mut self, action: Action) {
@@ -261,6 +268,7 @@ impl Core {
             Action::RenewLog => outputs.log_job(LogJob::Renew),
             Action::Send { to, frame } => outputs.links.send(to, frame),
             Action::Reply { id, reply } => self.replies_due.push((id, reply)),
+            Action::Watched { id, found } => self.watches_due.push((id, found)),
             Action::Coordinator(input) => self.coordinator_due.push(input),
             // Data in memory needs no reader thread, whose wake-up would cost more than the read.
             Action::Read { token, plan } if in_memory(&plan) => {

@@ -22,6 +22,7 @@ pub(crate) struct TestCluster {
     /// Nodes whose frames are lost, although their links look healthy.
     pub isolated: BTreeSet<NodeId>,
     pub replies: BTreeMap<RequestId, Reply>,
+    pub watched: Vec<crate::LocalRecords>,
     pub removed_files: Vec<SortedFileId>,
     last_request: u64,
 }
@@ -65,7 +66,15 @@ impl TestCluster {
         };
         let peers = meta.members.keys().map(start).collect();
         let (isolated, replies) = (BTreeSet::new(), BTreeMap::new());
-        let mut cluster = Self { peers, now, isolated, replies, removed_files: Vec::new(), last_request: 0 };
+        let mut cluster = Self {
+            peers,
+            now,
+            isolated,
+            replies,
+            watched: Vec::new(),
+            removed_files: Vec::new(),
+            last_request: 0,
+        };
         for node in meta.members.keys() {
             for other in meta.members.keys().filter(|other| *other != node) {
                 let feature_level = Config::default().feature_level;
@@ -104,6 +113,7 @@ impl TestCluster {
                         Action::Read { token, plan } => {
                             events.push((*node, Event::ReadDone { token, result: Ok(read(&plan)) }));
                         }
+                        Action::Watched { found, .. } => self.watched.extend(found),
                         Action::RemoveFiles(files) => self.removed_files.extend(files),
                         other => panic!("unexpected action: {other:?}"),
                     }

@@ -1,7 +1,7 @@
 //! The rules of all reads: which replica may respond, when the leader must confirm, and what a reader sees.
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::ids::ShardId;
+use hcube_core::ids::{ShardId, TopicId};
 
 use crate::command::SlotCommand;
 use crate::kernel::calls::call::{Blocked, Call, CallState};
@@ -31,6 +31,40 @@ pub(crate) enum PullStep {
     Confirm,
 }
 
+/// What the rules need to know about a pull or a watch.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReadTerms {
+    pub topic: TopicId,
+    pub from: StartPosition,
+    pub isolation: Isolation,
+    /// Whether the reader wants this replica, however old its state is.
+    pub names_replica: bool,
+    /// Whether the end of a fresh follower counts.
+    pub may_lag: bool,
+    /// Whether the leadership was confirmed for this very read.
+    pub is_confirmed: bool,
+    /// The monotonic time at which the state of a compacted partition must have been current.
+    pub asked_ms: u64,
+}
+
+/// What the local replica may tell a reader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadVerdict {
+    /// There are records from this offset on.
+    Records(u64),
+    /// There are none yet.
+    AtEnd(u64),
+    /// This follower will probably reach the offset soon.
+    Ahead(u64),
+    OutOfRange(u64),
+    /// See [`PullStep::RedirectToLeader`].
+    RedirectToLeader,
+    /// This leader can decide after a confirmation for this very read.
+    Confirm,
+    /// This leader can decide after any recent confirmation.
+    Unconfirmed,
+}
+
 /// Decides how to continue a pull.
 pub(crate) fn pull_step(
     cx: &Context<'_>,
@@ -56,82 +90,110 @@ pub(crate) fn pull_step(
     }
     let empty = PartitionState::default();
     let state = state_of(cx, shard, pull).unwrap_or(&empty);
-    let (start, end) = (state.log_start(), state.end_for(pull.isolation));
+    let terms = ReadTerms {
+        topic: pull.topic.id,
+        from: pull.from,
+        isolation: pull.isolation,
+        names_replica: pull.replica.is_some(),
+        may_lag: (pull.wait_ms > 0 || pull.may_lag) && !pull.leader,
+        is_confirmed: call.confirmed,
+        asked_ms: cx.env.now.mono_ms,
+    };
+    match decide(cx, shard, state, terms) {
+        ReadVerdict::Records(from) => read_step(cx, shard, pull, from),
+        ReadVerdict::AtEnd(from) => Ok(no_records(cx, shard, pull, from)),
+        ReadVerdict::Ahead(from) => Ok(PullStep::Poll { from }),
+        ReadVerdict::OutOfRange(wanted) => {
+            let high_watermark = state.end_for(pull.isolation);
+            Err(Error::OutOfRange { wanted, log_start: state.log_start(), high_watermark }.into())
+        }
+        ReadVerdict::RedirectToLeader => Ok(PullStep::RedirectToLeader),
+        ReadVerdict::Confirm | ReadVerdict::Unconfirmed => Ok(PullStep::Confirm),
+    }
+}
+
+/// Decides for pulls and watches alike.
+pub(super) fn decide(
+    cx: &Context<'_>,
+    shard: ShardId,
+    state: &PartitionState,
+    terms: ReadTerms,
+) -> ReadVerdict {
+    use ReadVerdict::{Ahead, AtEnd, Confirm, OutOfRange, Records, RedirectToLeader, Unconfirmed};
+    let start = state.log_start();
+    let end = state.end_for(terms.isolation);
     let leads = cx.replicas.is_ready_leader(shard);
-    let is_compacted = state.is_compacted() || cx.env.meta.may_have_holes(pull.topic.id);
+    let is_compacted = is_compacted(cx, terms.topic, state);
     if is_compacted
         && !leads
-        && pull.replica.is_none()
+        && !terms.names_replica
         && !failpoints::is_enabled(Failpoint::FollowerServesCompacted)
     {
         // A follower cannot know whether it has values whose tombstones the leader has dropped.
-        return Ok(PullStep::RedirectToLeader);
+        return RedirectToLeader;
     }
     // Otherwise the local state may be too old to decide.
-    let is_final = call.confirmed || pull.replica.is_some();
+    let is_final = terms.is_confirmed || terms.names_replica;
     // A leader that was paused or cut off may have been replaced long ago. Even its end is wrong then: the reader may have passed
     // holes whose keys come again after it.
-    if is_compacted && leads && !is_final && !was_just_confirmed(cx, shard) {
-        return Ok(PullStep::Confirm);
+    if is_compacted && leads && !is_final && !was_just_confirmed(cx, shard, terms.asked_ms) {
+        return Unconfirmed;
     }
-    let read = |from: u64, timestamp_ms: u64| read_step(cx, shard, pull, from, timestamp_ms);
-    let decide_later = || if leads { PullStep::Confirm } else { PullStep::RedirectToLeader };
-    if matches!(pull.isolation, Isolation::Unaborted | Isolation::Settled) && !is_final {
+    let decide_later = if leads { Confirm } else { RedirectToLeader };
+    if matches!(terms.isolation, Isolation::Unaborted | Isolation::Settled) && !is_final {
         // Any other replica may have missed an abort.
-        return Ok(decide_later());
+        return decide_later;
     }
     // hcube's readers stop before the last marker. Its deletion is no loss.
-    let lowest = if pull.isolation == Isolation::Visible { state.complete_from() } else { start };
-    let no_record_at = |from: u64| -> Result<PullStep, Blocked> {
-        let stays = (pull.wait_ms > 0 || pull.may_lag) && !pull.leader && cx.replicas.is_fresh(cx.env, shard);
-        let is_beyond = is_beyond_replica(cx, shard, pull);
-        if is_beyond && stays && !leads && !is_final {
+    let lowest = if terms.isolation == Isolation::Visible { state.complete_from() } else { start };
+    let no_record_at = |from: u64| {
+        let stays = !leads && terms.may_lag && cx.replicas.is_fresh(cx.env, shard);
+        let is_beyond = !terms.names_replica && from > state.next_offset();
+        if is_beyond && stays && !is_final {
             // A reader that comes from the leader is a few milliseconds ahead. Under load, it would stay there for ever.
-            Ok(PullStep::Poll { from })
+            Ahead(from)
         } else if from < start || is_beyond {
-            let error = Error::OutOfRange { wanted: from, log_start: start, high_watermark: end };
-            if is_final { Err(error.into()) } else { Ok(decide_later()) }
+            if is_final { OutOfRange(from) } else { decide_later }
         } else if leads || is_final || stays {
-            Ok(no_records(cx, shard, pull, from))
+            AtEnd(from)
         } else {
-            Ok(PullStep::RedirectToLeader)
+            RedirectToLeader
         }
     };
-    match pull.from {
-        StartPosition::Offset(from) if from >= lowest && from.max(start) < end => read(from.max(start), 0),
+    match terms.from {
+        StartPosition::Offset(from) if from >= lowest && from.max(start) < end => Records(from.max(start)),
         StartPosition::Offset(from) if from >= lowest => no_record_at(from.max(start)),
         StartPosition::Offset(from) => no_record_at(from),
-        StartPosition::Earliest if start < end => read(start, 0),
+        StartPosition::Earliest if start < end => Records(start),
         StartPosition::Earliest => no_record_at(start),
-        StartPosition::Latest if is_final => Ok(no_records(cx, shard, pull, end)),
+        StartPosition::Latest if is_final => AtEnd(end),
         StartPosition::Timestamp(timestamp_ms) if is_final => {
             // Records that wait behind an open transaction may be older too.
             let is_open = state.end_for(Isolation::Committed) < state.next_offset();
             let after_all = if is_open { state.next_offset() } else { end };
             match state.chunk_at_timestamp(timestamp_ms).map(|chunk| chunk.first.max(start)) {
-                Some(first) if first < end => read(first, timestamp_ms),
-                Some(first) => Ok(no_records(cx, shard, pull, first.min(after_all))),
-                None => Ok(no_records(cx, shard, pull, after_all)),
+                Some(first) if first < end => Records(first),
+                Some(first) => AtEnd(first.min(after_all)),
+                None => AtEnd(after_all),
             }
         }
-        StartPosition::Latest | StartPosition::Timestamp(_) => Ok(decide_later()),
+        StartPosition::Latest | StartPosition::Timestamp(_) => decide_later,
     }
 }
 
-fn was_just_confirmed(cx: &Context<'_>, shard: ShardId) -> bool {
+pub(super) fn is_compacted(cx: &Context<'_>, topic: TopicId, state: &PartitionState) -> bool {
+    state.is_compacted() || cx.env.meta.may_have_holes(topic)
+}
+
+fn was_just_confirmed(cx: &Context<'_>, shard: ShardId, asked_ms: u64) -> bool {
     let confirmed_ms = cx.replicas.leadership(shard).and_then(|leadership| leadership.confirmed_ms);
-    confirmed_ms.is_some_and(|confirmed_ms| cx.env.now.mono_ms <= confirmed_ms + CONFIRMATION_MS)
+    confirmed_ms.is_some_and(|confirmed_ms| asked_ms <= confirmed_ms + CONFIRMATION_MS)
         || failpoints::is_enabled(Failpoint::ReplacedLeaderServesCompacted)
 }
 
-/// Plans to read from an offset, without batches that are older than the timestamp.
-fn read_step(
-    cx: &Context<'_>,
-    shard: ShardId,
-    pull: &Pull,
-    from: u64,
-    timestamp_ms: u64,
-) -> Result<PullStep, Blocked> {
+/// Plans to read from an offset, without batches that are older than the timestamp of the pull.
+fn read_step(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> Result<PullStep, Blocked> {
+    let timestamp_ms = if let StartPosition::Timestamp(timestamp_ms) = pull.from { timestamp_ms } else { 0 };
     if pull.max_records == 0 && timestamp_ms == 0 {
         // Such a pull only returns the offsets of the partition.
         return Ok(PullStep::Answer(pulled(cx, shard, pull, from, Vec::new())));

@@ -14,6 +14,7 @@ use super::single_topic::{
 use super::{HEALING_US, Scenario, restart_machines};
 use crate::admin::Administrator;
 use crate::clients::keyed::{HoleConsumer, KeyReader, KeyWriter, KeyedClient, KeyedContext};
+use crate::clients::watcher::TableWatcher;
 use crate::clients::{pull, send_until_ok};
 use crate::convergence::differences;
 use crate::invariants::tables::{self, Records, TOMBSTONE_MS, TableHistory};
@@ -45,6 +46,7 @@ struct CompactedRun {
     /// With their partitions.
     clients: Vec<(u16, KeyedClient)>,
     requests: ClientRequests,
+    watcher: TableWatcher,
     histories: Vec<TableHistory>,
 }
 
@@ -86,6 +88,7 @@ impl CompactedRun {
             topic,
             clients,
             requests: ClientRequests::new(TIMEOUT_MS),
+            watcher: TableWatcher::default(),
             histories,
         }
     }
@@ -112,6 +115,21 @@ impl CompactedRun {
         for number in self.requests.idle_clients(self.clients.len(), self.sim.time_us) {
             self.send(number, targets, writes);
         }
+        if let Some(at) = pick(&mut self.sim.streams.clients, targets) {
+            self.watch(at);
+        }
+    }
+
+    /// Watches as a consumer that has read all that this machine has.
+    fn watch(&mut self, at: usize) {
+        let state = |partition| {
+            self.sim.machines[at].peer()?.slot(self.shard(partition))?.partition((self.topic.id, partition))
+        };
+        let offsets = (0..PARTITIONS)
+            .map(|partition| state(partition).map_or(0, PartitionState::next_offset))
+            .collect();
+        self.watcher.observe_ends(self.sim.time_us, self.histories.iter().map(TableHistory::end).collect());
+        self.watcher.send(&mut self.sim, at, &self.topic, offsets);
     }
 
     fn send(&mut self, number: usize, targets: &[usize], writes: bool) {
@@ -132,6 +150,7 @@ impl CompactedRun {
                     self.histories[usize::from(partition)].observe_decision(decision, self.sim.time_us);
                 }
             }
+            self.watcher.check_responses(&mut self.sim);
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
                 match (self.requests.remove(id), reply.result) {
                     (Some((number, sent_us)), Ok(answer)) => {
@@ -230,7 +249,12 @@ impl CompactedRun {
             report.tables += history.tables() as u64;
         }
         self.check_erased();
-        CompactionReport { trace: self.sim.trace(), events: self.sim.counters, ..report }
+        CompactionReport {
+            trace: self.sim.trace(),
+            events: self.sim.counters,
+            caught_up: self.watcher.caught_up,
+            ..report
+        }
     }
 
     /// Waits until no member has a removed value in any file.

@@ -50,6 +50,7 @@ impl Simulation {
             Action::Reply { id, reply } => {
                 self.replies.insert(id, reply);
             }
+            Action::Watched { id, found } => self.watched.push((id, found)),
             Action::Coordinator(input) => {
                 let Some(process) = self.machines[at].process_mut() else { return };
                 process.coordinator_inputs.push(input);

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hcube_broker::{LocalRecords, ProbeMode, ReadBounds};
+use hcube_broker::{LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::polls::{PollState, RemotePolls};
 use crate::kafka::error::read_code;
 use crate::kafka::request::KafkaContext;
-use crate::record_watch::{WatchRequest, WatchedPartition, WatchedTopic};
 use crate::service::broker::topic_ref;
 use crate::service::reader::TopicReader;
 use crate::service::reader::kafka_chunk::KafkaChunk;
@@ -17,7 +16,7 @@ use crate::service::reader::partitions::read_concurrency;
 
 /// How often the partitions are read at most while they have records, but fewer than `fetch.min.bytes`.
 const READS_MAX: u32 = 10;
-/// A watch only notices appended records. Other changes are noticed after this time.
+/// Changes that do not end a watch are noticed after this time.
 const WATCH_MAX: Duration = Duration::from_secs(1);
 
 /// The records of a partition, or Kafka's error code.

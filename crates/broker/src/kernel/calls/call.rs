@@ -45,6 +45,8 @@ pub(crate) enum Origin {
     Participation(ShardId, u64),
     /// This peer, which requests the load of a node as the leader of the metadata shard.
     Load(NodeId),
+    /// This peer, which confirms its leadership of the shard for watches.
+    Watches(ShardId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
