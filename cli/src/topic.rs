@@ -22,6 +22,7 @@ use serde::Serialize;
 use crate::args::TopicCommand;
 use crate::args::cluster::WaitArgs;
 use crate::args::position::Position;
+use crate::args::topic::{AlterTopicArgs, CreateTopicArgs};
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 use crate::pull;
@@ -61,52 +62,7 @@ pub async fn run(
     }
     let client = connection.client()?;
     match command {
-        TopicCommand::Create {
-            topic,
-            partitions,
-            retention_age,
-            retention_bytes,
-            max_message_bytes,
-            config,
-            compact,
-            partitioner,
-        } => {
-            let retention = RetentionPolicy {
-                age_ms: retention_age.and_then(Bound::to_option),
-                bytes: retention_bytes.and_then(Bound::to_option),
-            };
-            let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
-            let mut new = NewTopic::from(settings.clone());
-            new.max_message_bytes = max_message_bytes;
-            new.settings = compact.then(|| compact_policy(retention)).into_iter().chain(config).collect();
-            new.partitioner = partitioner;
-            let created = match client.create_topic_with(&topic, &new).await {
-                Err(error) if error.code() == Some(Code::TopicExists) => {
-                    let existing = client.describe_topic(&topic).await?;
-                    let has_retention = existing.retention == retention || !new.settings.is_empty();
-                    if existing.partitions.len() == usize::from(partitions.get()) && has_retention {
-                        let next_step = format!(
-                            "{topic} has other settings; to change them, use `hcube topic alter {topic}`"
-                        );
-                        return Err(anyhow::Error::new(error).context(next_step));
-                    }
-                    return Err(anyhow::Error::new(error).context(difference(&existing, &settings)));
-                }
-                created => created?,
-            };
-            output
-                .info(format_args!("{topic} {}", if created.is_new { "created" } else { "already exists" }));
-            if output.is_json() {
-                let mut details = TopicDetails::from(created.topic);
-                details.max_message_bytes = max_message_bytes;
-                if !new.settings.is_empty() || partitioner.is_some() {
-                    details = client.topic_details(&topic).await?;
-                }
-                return output.json(&details);
-            }
-            // The response to a creation may come before the leaders are known.
-            output.table(&describe(&client.describe_topic(&topic).await?))
-        }
+        TopicCommand::Create(args) => create(&client, args, output).await,
         TopicCommand::Copy(_) => unreachable!("handled above"),
         TopicCommand::List => output.document(&count_messages(&client).await?, list),
         TopicCommand::Describe { topic } => {
@@ -122,89 +78,9 @@ pub async fn run(
             }
             output.document(&details, describe_details)
         }
-        TopicCommand::Alter {
-            topic,
-            retention_age,
-            retention_bytes,
-            max_message_bytes,
-            config,
-            delete_config,
-            compact,
-            partitioner,
-            partitions,
-            read_replicas,
-            wait,
-            admin,
-        } => {
-            let retention = PatchRetention {
-                age_ms: retention_age.map(Bound::to_option),
-                bytes: retention_bytes.map(Bound::to_option),
-            };
-            let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
-            patch.max_message_bytes = max_message_bytes.map(Some);
-            patch.partitioner = partitioner;
-            if compact {
-                let (name, policy) =
-                    compact_policy(retention.apply(client.describe_topic(&topic).await?.retention));
-                patch.settings.insert(name, Some(policy));
-            }
-            patch.settings.extend(delete_config.into_iter().map(|name| (name, None)));
-            patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
-            if patch != TopicPatch::default() {
-                let altered = client.alter_topic_with(&topic, &patch).await?;
-                let count = counted(altered.topic.partitions.len() as u64, "partition");
-                let cleanup =
-                    cleanup_text(altered.topic.retention, is_compacted(altered.compaction.as_ref()));
-                output.info(format_args!("{topic}: {count}, {cleanup}{}", others_text(&altered)));
-                if (partitions.is_some() || partitioner.is_some())
-                    && has_policy(&altered)
-                    && altered.messages() != Some(0)
-                {
-                    output.info(
-                        "`hcube get` finds the keys that move. Their old values stay in the former partitions, so the tombstones of \
-                         producers must stay too (delete.retention.ms); to clean up, create a topic with another number of \
-                         partitions, and fill it with `hcube topic copy`",
-                    );
-                }
-            }
-            if let Some(count) = read_replicas {
-                let administration = Administration::find(&admin, connection, forward).await?;
-                set_read_replicas(&administration, &topic, count, wait, output).await?;
-            }
-            if output.is_json() { output.json(&client.topic_details(&topic).await?) } else { Ok(()) }
-        }
+        TopicCommand::Alter(args) => alter(&client, args, connection, forward, output).await,
         TopicCommand::Purge { topic, before, partition } => {
-            let time = match before {
-                Some(Position::Start(Start::Timestamp(ms))) => Some(local_time(ms, &TimeZone::system())),
-                _ => None,
-            };
-            let before = match before {
-                Some(before) => before.to_start(&client, &topic, partition).await?,
-                None => Start::Latest,
-            };
-            let start = |topic: &TopicDescription| {
-                topic.partitions.iter().filter_map(|partition| partition.start_offset).sum::<u64>()
-            };
-            let stored = client.topic_details(&topic).await?;
-            if let Some(time) = time {
-                output.info(format_args!("{topic}: deleting the messages before {time}"));
-            }
-            let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
-            let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
-            let count = |details: &TopicDetails| Some(details.messages()? + details.open_messages());
-            let mut about = "";
-            if let Some(before) = count(&stored).filter(|_| may_have_holes(&stored)) {
-                // Peers estimate the messages in a large part of a partition with holes.
-                let left = count(&client.topic_details(&topic).await?).unwrap_or(0);
-                deleted = before.saturating_sub(left).min(deleted);
-                about = if left > 0 && deleted > 0 && stored.messages() != stored.topic.messages() {
-                    "about "
-                } else {
-                    ""
-                };
-            }
-            output.info(format_args!("{topic}: deleted {about}{}", message_count(deleted)));
-            output.document(&purged, describe)
+            purge(&client, topic, before, partition, output).await
         }
         TopicCommand::Delete { topics: patterns, yes } => {
             let topics = pull::matching_topics(&patterns, &client).await?;
@@ -226,6 +102,149 @@ pub async fn run(
             Ok(())
         }
     }
+}
+
+async fn create(client: &Client, args: CreateTopicArgs, output: &Output) -> anyhow::Result<()> {
+    let CreateTopicArgs {
+        topic,
+        partitions,
+        retention_age,
+        retention_bytes,
+        max_message_bytes,
+        config,
+        compact,
+        partitioner,
+    } = args;
+    let retention = RetentionPolicy {
+        age_ms: retention_age.and_then(Bound::to_option),
+        bytes: retention_bytes.and_then(Bound::to_option),
+    };
+    let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
+    let mut new = NewTopic::from(settings.clone());
+    new.max_message_bytes = max_message_bytes;
+    new.settings = compact.then(|| compact_policy(retention)).into_iter().chain(config).collect();
+    new.partitioner = partitioner;
+    let created = match client.create_topic_with(&topic, &new).await {
+        Err(error) if error.code() == Some(Code::TopicExists) => {
+            let existing = client.describe_topic(&topic).await?;
+            let has_retention = existing.retention == retention || !new.settings.is_empty();
+            if existing.partitions.len() == usize::from(partitions.get()) && has_retention {
+                let next_step =
+                    format!("{topic} has other settings; to change them, use `hcube topic alter {topic}`");
+                return Err(anyhow::Error::new(error).context(next_step));
+            }
+            return Err(anyhow::Error::new(error).context(difference(&existing, &settings)));
+        }
+        created => created?,
+    };
+    output.info(format_args!("{topic} {}", if created.is_new { "created" } else { "already exists" }));
+    if output.is_json() {
+        let mut details = TopicDetails::from(created.topic);
+        details.max_message_bytes = max_message_bytes;
+        if !new.settings.is_empty() || partitioner.is_some() {
+            details = client.topic_details(&topic).await?;
+        }
+        return output.json(&details);
+    }
+    // The response to a creation may come before the leaders are known.
+    output.table(&describe(&client.describe_topic(&topic).await?))
+}
+
+async fn alter(
+    client: &Client,
+    args: AlterTopicArgs,
+    connection: &Connection,
+    forward: Option<&PortForward>,
+    output: &Output,
+) -> anyhow::Result<()> {
+    let AlterTopicArgs {
+        topic,
+        retention_age,
+        retention_bytes,
+        max_message_bytes,
+        config,
+        delete_config,
+        compact,
+        partitioner,
+        partitions,
+        read_replicas,
+        wait,
+        admin,
+    } = args;
+    let retention = PatchRetention {
+        age_ms: retention_age.map(Bound::to_option),
+        bytes: retention_bytes.map(Bound::to_option),
+    };
+    let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
+    patch.max_message_bytes = max_message_bytes.map(Some);
+    patch.partitioner = partitioner;
+    if compact {
+        let (name, policy) = compact_policy(retention.apply(client.describe_topic(&topic).await?.retention));
+        patch.settings.insert(name, Some(policy));
+    }
+    patch.settings.extend(delete_config.into_iter().map(|name| (name, None)));
+    patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
+    if patch != TopicPatch::default() {
+        let altered = client.alter_topic_with(&topic, &patch).await?;
+        let count = counted(altered.topic.partitions.len() as u64, "partition");
+        let cleanup = cleanup_text(altered.topic.retention, is_compacted(altered.compaction.as_ref()));
+        output.info(format_args!("{topic}: {count}, {cleanup}{}", others_text(&altered)));
+        if (partitions.is_some() || partitioner.is_some())
+            && has_policy(&altered)
+            && altered.messages() != Some(0)
+        {
+            output.info(
+                "`hcube get` finds the keys that move. Their old values stay in the former partitions, so the tombstones of \
+                 producers must stay too (delete.retention.ms); to clean up, create a topic with another number of \
+                 partitions, and fill it with `hcube topic copy`",
+            );
+        }
+    }
+    if let Some(count) = read_replicas {
+        let administration = Administration::find(&admin, connection, forward).await?;
+        set_read_replicas(&administration, &topic, count, wait, output).await?;
+    }
+    if output.is_json() { output.json(&client.topic_details(&topic).await?) } else { Ok(()) }
+}
+
+async fn purge(
+    client: &Client,
+    topic: Name,
+    before: Option<Position>,
+    partition: Option<u16>,
+    output: &Output,
+) -> anyhow::Result<()> {
+    let time = match before {
+        Some(Position::Start(Start::Timestamp(ms))) => Some(local_time(ms, &TimeZone::system())),
+        _ => None,
+    };
+    let before = match before {
+        Some(before) => before.to_start(client, &topic, partition).await?,
+        None => Start::Latest,
+    };
+    let start = |topic: &TopicDescription| {
+        topic.partitions.iter().filter_map(|partition| partition.start_offset).sum::<u64>()
+    };
+    let stored = client.topic_details(&topic).await?;
+    if let Some(time) = time {
+        output.info(format_args!("{topic}: deleting the messages before {time}"));
+    }
+    let purged = client.purge_topic(&topic, &PurgeTopic { before, partition }).await?;
+    let mut deleted = start(&purged).saturating_sub(start(&stored.topic));
+    let count = |details: &TopicDetails| Some(details.messages()? + details.open_messages());
+    let mut about = "";
+    if let Some(before) = count(&stored).filter(|_| may_have_holes(&stored)) {
+        // Peers estimate the messages in a large part of a partition with holes.
+        let left = count(&client.topic_details(&topic).await?).unwrap_or(0);
+        deleted = before.saturating_sub(left).min(deleted);
+        about = if left > 0 && deleted > 0 && stored.messages() != stored.topic.messages() {
+            "about "
+        } else {
+            ""
+        };
+    }
+    output.info(format_args!("{topic}: deleted {about}{}", message_count(deleted)));
+    output.document(&purged, describe)
 }
 
 /// Compares an existing topic with the requested settings.

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
+use hcube_broker::coordinator::CoordinatorInput;
 use hcube_broker::{Peer, start};
 use hcube_coordinator::Coordinator;
 use hcube_core::meta::Meta;
@@ -54,7 +55,7 @@ use crate::own_addresses;
 use clock::Clock;
 use core_thread::{Core, Outputs};
 use io_throttle::IoThrottle;
-use log_thread::LogThread;
+use log_thread::{LogJob, LogThread};
 use maintenance::MaintenanceThread;
 use readers::ReadQueue;
 
@@ -135,27 +136,11 @@ impl Engine {
             Arc::clone(metrics),
         );
 
-        let (log_jobs, log_queue) = mpsc::channel();
-        let (reads, read_queue) = mpsc::channel();
-        let (maintenance, maintenance_queue) = mpsc::channel();
-        let (preallocations, preallocation_queue) = mpsc::channel();
         let mut threads = Threads::default();
         let throttle = Arc::new(IoThrottle::default());
-        let preallocated = log_jobs.clone();
-        let segments_throttle = Arc::clone(&throttle);
-        threads.spawn("segments", move || {
-            log_thread::preallocate_segments(&preallocation_queue, &preallocated, &segments_throttle);
-        })?;
-        let log_thread = LogThread::new(
-            log,
-            log_queue,
-            preallocations,
-            inputs.clone(),
-            Arc::clone(metrics),
-            Arc::clone(&abandoned),
-            Arc::clone(&throttle),
-        );
-        threads.spawn("log", move || log_thread.run())?;
+        let (reads, read_queue) = mpsc::channel();
+        let (maintenance, maintenance_queue) = mpsc::channel();
+        let log_jobs = threads.spawn_log(log, &inputs, metrics, &abandoned, &throttle)?;
         let read_queue = ReadQueue::new(read_queue, Arc::clone(metrics), config.read_bytes_max);
         for _ in 0..READER_THREADS {
             let (queue, storage, inputs) = (read_queue.clone(), Arc::clone(&storage), inputs.clone());
@@ -174,18 +159,7 @@ impl Engine {
         let (compactions, steps) = mpsc::channel();
         let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
         threads.spawn("compaction", move || compaction_thread::run(&steps, &files, &core, &pace))?;
-        let (coordinator, coordinator_queue) = mpsc::channel();
-        let groups = hcube_coordinator::Config { bytes_max: config.group_bytes_max, ..Default::default() };
-        let (applied, core, group_metrics) = (meta.clone(), inputs.clone(), Arc::clone(metrics));
-        threads.spawn("groups", move || {
-            coordinator_thread::run(
-                Coordinator::new(groups),
-                &coordinator_queue,
-                &applied,
-                &core,
-                &group_metrics,
-            );
-        })?;
+        let coordinator = threads.spawn_coordinator(config, &meta, &inputs, metrics)?;
         let outputs = Outputs {
             coordinator,
             log: log_jobs,
@@ -290,6 +264,58 @@ fn open_peer(config: &Config, disk: &RealDisk, member: MemberIdentity) -> Result
 struct Threads(Vec<JoinHandle<()>>);
 
 impl Threads {
+    /// Starts the threads that write the log and prepare its segments.
+    fn spawn_log(
+        &mut self,
+        log: Log<RealDisk>,
+        inputs: &CoreSender,
+        metrics: &Arc<Metrics>,
+        abandoned: &Arc<AtomicBool>,
+        throttle: &Arc<IoThrottle>,
+    ) -> Result<mpsc::Sender<LogJob<RealDisk>>, Error> {
+        let (log_jobs, log_queue) = mpsc::channel();
+        let (preallocations, preallocation_queue) = mpsc::channel();
+        let preallocated = log_jobs.clone();
+        let segments_throttle = Arc::clone(throttle);
+        self.spawn("segments", move || {
+            log_thread::preallocate_segments(&preallocation_queue, &preallocated, &segments_throttle);
+        })?;
+        let log_thread = LogThread::new(
+            log,
+            log_queue,
+            preallocations,
+            inputs.clone(),
+            Arc::clone(metrics),
+            Arc::clone(abandoned),
+            Arc::clone(throttle),
+        );
+        self.spawn("log", move || log_thread.run())?;
+        Ok(log_jobs)
+    }
+
+    /// Starts the thread that coordinates Kafka's groups.
+    fn spawn_coordinator(
+        &mut self,
+        config: &Config,
+        meta: &watch::Receiver<Arc<Meta>>,
+        inputs: &CoreSender,
+        metrics: &Arc<Metrics>,
+    ) -> Result<mpsc::Sender<Vec<CoordinatorInput>>, Error> {
+        let (coordinator, coordinator_queue) = mpsc::channel();
+        let groups = hcube_coordinator::Config { bytes_max: config.group_bytes_max, ..Default::default() };
+        let (applied, core, group_metrics) = (meta.clone(), inputs.clone(), Arc::clone(metrics));
+        self.spawn("groups", move || {
+            coordinator_thread::run(
+                Coordinator::new(groups),
+                &coordinator_queue,
+                &applied,
+                &core,
+                &group_metrics,
+            );
+        })?;
+        Ok(coordinator)
+    }
+
     /// Starts a thread. If it panics, the process is aborted, because the other threads depend on it.
     fn spawn(&mut self, name: &'static str, run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
         let guarded = move || {

@@ -9,8 +9,9 @@ use kube::runtime::controller::Action;
 use crate::build::{self, BuildInput, ExternalAccess};
 use crate::context::Context;
 use crate::error::Error;
+use crate::peers::PeerEndpoint;
 use crate::plan::{Notice, PlanInput, ReconcilePlan, Severity};
-use crate::secrets::store;
+use crate::secrets::{HypercubeSecrets, store};
 use crate::status::BootstrapRecord;
 use crate::topics::orphans;
 use crate::{access, execute, observe, openshift, ownership, plan, status, validate};
@@ -125,11 +126,25 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
     let mut next = status::compute(input, record, &secrets, hypercube.metadata.generation);
     next.operator = Some(context.operator.clone());
     next.external_addresses = external_addresses;
+    report(context, hypercube, input, &peers, &secrets, &plan, next).await
+}
+
+/// Completes and writes the status, and updates events and metrics.
+async fn report(
+    context: &Context,
+    hypercube: &Hypercube,
+    input: PlanInput<'_>,
+    peers: &[PeerEndpoint],
+    secrets: &HypercubeSecrets,
+    plan: &ReconcilePlan,
+    mut next: HypercubeStatus,
+) -> Result<Action, Error> {
+    let PlanInput { names, status: before, observed, .. } = input;
     // After a timeout, the lists of topics keep their value.
-    let update = orphans::update(context, hypercube, input, &peers, &mut next);
+    let update = orphans::update(context, hypercube, input, peers, &mut next);
     let _elapsed = tokio::time::timeout(TOPICS_TIMEOUT, update).await;
-    let mut drafts = status::conditions(input, &plan);
-    drafts.push(status::previous_ca(&secrets, SystemTime::now()));
+    let mut drafts = status::conditions(input, plan);
+    drafts.push(status::previous_ca(secrets, SystemTime::now()));
     next.conditions =
         conditions::merge(&before.conditions, &drafts, hypercube.metadata.generation, &crate::context::now());
     status::patch(context, hypercube, &next).await?;
@@ -139,7 +154,7 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
     let is_true = |condition| conditions::status(&next.conditions, condition) == Some(true);
     let (ready, stalled) = (is_true(conditions::READY), is_true(conditions::STALLED));
     context.metrics.set_hypercube(&names.namespace, &names.name, ready, stalled, next.replicas);
-    Ok(Action::requeue(interval(&plan, &next)))
+    Ok(Action::requeue(interval(plan, &next)))
 }
 
 /// Returns why the operator must not change anything: the spec is invalid or paused.

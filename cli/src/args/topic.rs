@@ -16,37 +16,7 @@ use super::position::{Position, parse_before};
 pub enum TopicCommand {
     /// Create a topic; no effect if it exists with the same partitions and retention
     #[command(aliases = ["add", "new"])]
-    Create {
-        /// Name of the topic: 1 to 255 letters, digits, '.', '_' and '-'
-        topic: Name,
-        /// Number of partitions, 1 to 1024; can be increased later
-        #[arg(short, long, value_name = "P", default_value = "1", value_parser = parse_partitions)]
-        partitions: Partitions,
-        /// Delete messages older than this, such as 7d, 12h or 30m [default: none, which keeps them forever]
-        #[arg(
-            long,
-            aliases = ["retention", "max-age"],
-            value_name = "AGE",
-            value_parser = units::parse_age_or_none
-        )]
-        retention_age: Option<Bound>,
-        /// Delete the oldest messages of a partition beyond this size, such as 10GiB (10 x 2^30) or 10GB (10 x 10^9)
-        /// [default: none]
-        #[arg(long, alias = "max-bytes", value_name = "SIZE", value_parser = units::parse_bytes_or_none)]
-        retention_bytes: Option<Bound>,
-        /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB [default: 1MiB]
-        #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes)]
-        max_message_bytes: Option<MessageBytes>,
-        /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
-        #[arg(short, long, aliases = ["topic-config", "set"], value_name = "NAME=VALUE", value_parser = parse_setting)]
-        config: Vec<(String, String)>,
-        /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
-        #[arg(long, aliases = ["compacted", "compaction"])]
-        compact: bool,
-        /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama) [default: xxh3]
-        #[arg(long, value_name = "NAME")]
-        partitioner: Option<Partitioner>,
-    },
+    Create(CreateTopicArgs),
     /// List all topics with their number of messages
     #[command(visible_alias = "ls")]
     List,
@@ -61,53 +31,7 @@ pub enum TopicCommand {
         aliases = ["edit", "update", "set"],
         group = clap::ArgGroup::new("change").required(true).multiple(true)
     )]
-    Alter {
-        /// Topic
-        topic: Name,
-        /// Delete messages older than this; `none` keeps them forever
-        #[arg(
-            long,
-            aliases = ["retention", "max-age"],
-            value_name = "AGE",
-            value_parser = units::parse_age_or_none,
-            group = "change"
-        )]
-        retention_age: Option<Bound>,
-        /// Delete the oldest messages of a partition beyond this size; `none` removes the limit
-        #[arg(
-            long,
-            alias = "max-bytes",
-            value_name = "SIZE",
-            value_parser = units::parse_bytes_or_none,
-            group = "change"
-        )]
-        retention_bytes: Option<Bound>,
-        /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB
-        #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes, group = "change")]
-        max_message_bytes: Option<MessageBytes>,
-        /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
-        #[arg(short, long, aliases = ["topic-config", "set", "add-config"], value_name = "NAME=VALUE", value_parser = parse_setting, group = "change")]
-        config: Vec<(String, String)>,
-        /// Restore the default of such a setting; may be repeated
-        #[arg(long, aliases = ["delete", "unset"], value_name = "NAME", value_delimiter = ',', group = "change")]
-        delete_config: Vec<String>,
-        /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
-        #[arg(long, aliases = ["compacted", "compaction"], group = "change")]
-        compact: bool,
-        /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama)
-        #[arg(long, value_name = "NAME", group = "change")]
-        partitioner: Option<Partitioner>,
-        /// New number of partitions, higher than before; many keys are assigned to another partition from then on
-        #[arg(short, long, value_name = "P", value_parser = parse_partitions, group = "change")]
-        partitions: Option<Partitions>,
-        /// Number of additional replicas that only serve reads, 0 to 16; needs the administration port
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=16), group = "change")]
-        read_replicas: Option<u8>,
-        #[command(flatten)]
-        wait: WaitArgs,
-        #[command(flatten)]
-        admin: AdminArgs,
-    },
+    Alter(AlterTopicArgs),
     /// Delete messages at once, but keep the topic
     #[command(aliases = ["truncate", "clear"])]
     Purge {
@@ -138,6 +62,88 @@ pub enum TopicCommand {
         #[arg(short, long, alias = "force")]
         yes: bool,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct CreateTopicArgs {
+    /// Name of the topic: 1 to 255 letters, digits, '.', '_' and '-'
+    pub topic: Name,
+    /// Number of partitions, 1 to 1024; can be increased later
+    #[arg(short, long, value_name = "P", default_value = "1", value_parser = parse_partitions)]
+    pub partitions: Partitions,
+    /// Delete messages older than this, such as 7d, 12h or 30m [default: none, which keeps them forever]
+    #[arg(
+        long,
+        aliases = ["retention", "max-age"],
+        value_name = "AGE",
+        value_parser = units::parse_age_or_none
+    )]
+    pub retention_age: Option<Bound>,
+    /// Delete the oldest messages of a partition beyond this size, such as 10GiB (10 x 2^30) or 10GB (10 x 10^9)
+    /// [default: none]
+    #[arg(long, alias = "max-bytes", value_name = "SIZE", value_parser = units::parse_bytes_or_none)]
+    pub retention_bytes: Option<Bound>,
+    /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB [default: 1MiB]
+    #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes)]
+    pub max_message_bytes: Option<MessageBytes>,
+    /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
+    #[arg(short, long, aliases = ["topic-config", "set"], value_name = "NAME=VALUE", value_parser = parse_setting)]
+    pub config: Vec<(String, String)>,
+    /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
+    #[arg(long, aliases = ["compacted", "compaction"])]
+    pub compact: bool,
+    /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama) [default: xxh3]
+    #[arg(long, value_name = "NAME")]
+    pub partitioner: Option<Partitioner>,
+}
+
+#[derive(Debug, Args)]
+pub struct AlterTopicArgs {
+    /// Topic
+    pub topic: Name,
+    /// Delete messages older than this; `none` keeps them forever
+    #[arg(
+        long,
+        aliases = ["retention", "max-age"],
+        value_name = "AGE",
+        value_parser = units::parse_age_or_none,
+        group = "change"
+    )]
+    pub retention_age: Option<Bound>,
+    /// Delete the oldest messages of a partition beyond this size; `none` removes the limit
+    #[arg(
+        long,
+        alias = "max-bytes",
+        value_name = "SIZE",
+        value_parser = units::parse_bytes_or_none,
+        group = "change"
+    )]
+    pub retention_bytes: Option<Bound>,
+    /// Refuse larger messages and larger batches of Kafka producers; at most 10MiB
+    #[arg(long, alias = "max-message-size", value_name = "SIZE", value_parser = parse_message_bytes, group = "change")]
+    pub max_message_bytes: Option<MessageBytes>,
+    /// A setting under its name in Kafka, such as cleanup.policy=compact; may be repeated
+    #[arg(short, long, aliases = ["topic-config", "set", "add-config"], value_name = "NAME=VALUE", value_parser = parse_setting, group = "change")]
+    pub config: Vec<(String, String)>,
+    /// Restore the default of such a setting; may be repeated
+    #[arg(long, aliases = ["delete", "unset"], value_name = "NAME", value_delimiter = ',', group = "change")]
+    pub delete_config: Vec<String>,
+    /// Keep only the latest message of each key; sets cleanup.policy to compact, or with a retention to compact,delete
+    #[arg(long, aliases = ["compacted", "compaction"], group = "change")]
+    pub compact: bool,
+    /// Assigns keys to partitions: xxh3 (hcube), murmur2 (Java, franz-go, KafkaJS), crc32 (librdkafka) or fnv1a (sarama)
+    #[arg(long, value_name = "NAME", group = "change")]
+    pub partitioner: Option<Partitioner>,
+    /// New number of partitions, higher than before; many keys are assigned to another partition from then on
+    #[arg(short, long, value_name = "P", value_parser = parse_partitions, group = "change")]
+    pub partitions: Option<Partitions>,
+    /// Number of additional replicas that only serve reads, 0 to 16; needs the administration port
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=16), group = "change")]
+    pub read_replicas: Option<u8>,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+    #[command(flatten)]
+    pub admin: AdminArgs,
 }
 
 /// Arguments of `hcube topic copy`.

@@ -2,6 +2,8 @@
 
 use anyhow::{Context as _, bail};
 use hcube_api::Code;
+use hcube_api::groups::GroupDescription;
+use hcube_api::kafka_groups::KafkaGroupCommits;
 use hcube_api::topics::TopicDetails;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, message_count};
@@ -86,22 +88,32 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     }
     if has_groups {
         let target = GroupTarget { client: &client, topic: target, source: &positions, output };
-        for group in &groups {
-            target.store(group).await?;
-        }
-        report_dead(&groups, output);
-        let existing = KafkaGroups::read(&client, Some(to)).await?.take(to);
-        let running = target.store_kafka(&kafka_groups, &existing).await?;
-        if !running.is_empty() {
-            bail!(
-                "all messages are copied, but not the positions of Kafka groups whose consumers are running: {}; to keep them, stop the \
-                 consumers, delete {to}, and copy again",
-                some_names(&running)
-            );
-        }
+        copy_groups(&target, &groups, &kafka_groups).await?;
     }
     output.info(format_args!("{} copied from {from} to {to}", message_count(count)));
     if output.is_json() { output.json(&json!({ "from": from, "to": to, "messages": count })) } else { Ok(()) }
+}
+
+async fn copy_groups(
+    target: &GroupTarget<'_>,
+    groups: &[GroupDescription],
+    kafka_groups: &[KafkaGroupCommits],
+) -> anyhow::Result<()> {
+    let to = &target.topic.name;
+    for group in groups {
+        target.store(group).await?;
+    }
+    report_dead(groups, target.output);
+    let existing = KafkaGroups::read(target.client, Some(to)).await?.take(to);
+    let running = target.store_kafka(kafka_groups, &existing).await?;
+    if !running.is_empty() {
+        bail!(
+            "all messages are copied, but not the positions of Kafka groups whose consumers are running: {}; to keep them, stop the \
+             consumers, delete {to}, and copy again",
+            some_names(&running)
+        );
+    }
+    Ok(())
 }
 
 /// Returns the target and whether it is new. Creates it like the source if it does not exist.

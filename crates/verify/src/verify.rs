@@ -234,6 +234,17 @@ async fn with_members(connection: &Connection) -> anyhow::Result<Connection> {
     Ok(connection.with_endpoints(connection.endpoints.iter().cloned().chain(members).collect::<Vec<_>>()))
 }
 
+async fn create_topics(client: &Client, prefix: &str) -> anyhow::Result<Vec<Name>> {
+    let mut topics = Vec::new();
+    for topic in 0..TOPICS {
+        let name: Name = format!("{prefix}-{topic}").parse()?;
+        let partitions = Partitions::try_from(PARTITIONS)?;
+        client.create_topic(&name, &CreateTopic { partitions, ..CreateTopic::default() }).await?;
+        topics.push(name);
+    }
+    Ok(topics)
+}
+
 /// All publishers and readers of a run.
 struct Workload {
     seed: u64,
@@ -260,13 +271,7 @@ impl Workload {
             transactions::ensure_supported(&client).await?;
         }
         let prefix = format!("verify-{:08x}", rand::random::<u32>());
-        let mut topics = Vec::new();
-        for topic in 0..TOPICS {
-            let name: Name = format!("{prefix}-{topic}").parse()?;
-            let partitions = Partitions::try_from(PARTITIONS)?;
-            client.create_topic(&name, &CreateTopic { partitions, ..CreateTopic::default() }).await?;
-            topics.push(name);
-        }
+        let topics = create_topics(&client, &prefix).await?;
         let compacted: Name = format!("{prefix}-keys").parse()?;
         let created = keys::create_topic(&client, &compacted).await?;
         let mut subscriptions = Vec::new();

@@ -170,10 +170,9 @@ impl KafkaConnection {
         sent?
     }
 
-    /// Admits a request, and returns the future that serves it. A publish is at the core before that, so publishes keep
-    /// their order. Requests for a group wait for their turn.
+    /// Returns the future that serves a frame. Versions and logins need no admission.
     async fn begin(&self, frame: Bytes, mut memory: Reservation, shared: &Shared<'_>) -> io::Result<Serving> {
-        let Shared { login, throttle, producer, consumer, turns, presence } = shared;
+        let login = &shared.login;
         if login.takes_bare_message() {
             return Ok(Reply::ready(login.authenticate_bare(frame).await?, false));
         }
@@ -206,6 +205,18 @@ impl KafkaConnection {
             request.finish(&self.service, self.client.remote, None);
             return Ok(Reply::ready(bytes, false));
         }
+        self.admit(request, memory, shared).await
+    }
+
+    /// Admits a request, and returns the future that serves it. A publish is at the core before that, so publishes keep
+    /// their order. Requests for a group wait for their turn.
+    async fn admit(
+        &self,
+        mut request: KafkaRequest,
+        mut memory: Reservation,
+        shared: &Shared<'_>,
+    ) -> io::Result<Serving> {
+        let Shared { login, throttle, producer, consumer, turns, presence } = shared;
         let admitted = login.admit().await;
         let Session { broker, mut resources, .. } =
             admitted.map_err(|problem| self.refuse(&mut request, problem))?;

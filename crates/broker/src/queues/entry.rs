@@ -119,13 +119,33 @@ pub(crate) fn plan_entry(cx: &Context<'_>, key: GroupKey, queue: &GroupQueue) ->
         bytes_left: cx.env.config.slot_state_bytes_max.saturating_sub(used),
     };
     queue.changes.iter().for_each(|change| draft.add(change.clone()));
+    add_requests(cx, queue, &mut draft, &mut plan);
+    let Draft { mut changes, changed, applied, .. } = draft;
+    let fails =
+        |change: &GroupChange| matches!(change, GroupChange::Settle { outcome: DeliveryOutcome::Retry, .. });
+    if !applied.keeps_times()
+        && cx.env.meta.feature_level >= feature::RETRY_TIMES
+        && let Some(at) = changes.iter().position(fails)
+    {
+        changes.insert(at, GroupChange::KeepTimes);
+    }
+    plan.progress = changed;
+    if !changes.is_empty() {
+        let (partition, group) = (partition_id, consumer_group);
+        plan.command = Some(SlotCommand::Consume { partition, group, rules, time_ms, changes });
+    }
+    Some(plan)
+}
+
+/// Adds the changes and leases of the waiting requests to a draft, and notes in the plan what becomes of each request.
+fn add_requests(cx: &Context<'_>, queue: &GroupQueue, draft: &mut Draft<'_>, plan: &mut EntryPlan) {
     for id in queue.waiting.iter().copied() {
         let Some(request) = consume_request(cx, id) else { continue };
         if draft.changes.len() >= CHANGES_MAX {
             plan.waiting.push(id);
             continue;
         }
-        if added_bytes(false, rules, &request.changes) > draft.bytes_left {
+        if added_bytes(false, draft.context.rules, &request.changes) > draft.bytes_left {
             plan.refused.push(id);
             continue;
         }
@@ -158,21 +178,6 @@ pub(crate) fn plan_entry(cx: &Context<'_>, key: GroupKey, queue: &GroupQueue) ->
             plan.answered.push(id);
         }
     }
-    let Draft { mut changes, changed, applied, .. } = draft;
-    let fails =
-        |change: &GroupChange| matches!(change, GroupChange::Settle { outcome: DeliveryOutcome::Retry, .. });
-    if !applied.keeps_times()
-        && cx.env.meta.feature_level >= feature::RETRY_TIMES
-        && let Some(at) = changes.iter().position(fails)
-    {
-        changes.insert(at, GroupChange::KeepTimes);
-    }
-    plan.progress = changed;
-    if !changes.is_empty() {
-        let (partition, group) = (partition_id, consumer_group);
-        plan.command = Some(SlotCommand::Consume { partition, group, rules, time_ms, changes });
-    }
-    Some(plan)
 }
 
 #[cfg(test)]
