@@ -10,10 +10,10 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::Changed;
 
-use self::attempts::{is_too_new_for, limit_attempt};
+use self::attempts::limit_attempt;
 use self::coalesce::Coalescer;
 use self::zones::TreeRoutes;
-use crate::frame::{ForwardedRequest, ForwardedResponse};
+use crate::frame::{ForwardedRequest, ForwardedResponse, FrameFormat};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin, PollKey, PollParams};
 use crate::kernel::calls::pipelines::TurnTarget;
 use crate::kernel::context::Context;
@@ -142,8 +142,8 @@ impl Router {
         let call = &cx.calls[id];
         let coalescing = self.coalescing_route(cx, call, target);
         let via = coalescing.map(|(_, via)| via).or_else(|| self.next_hop(cx, call, target));
-        if via.is_some_and(|via| is_too_new_for(cx, &call.request, via)) {
-            return cx.finish(id, Err(Error::OldLeader));
+        if let Some(Err(blocked)) = via.map(|via| cx.check_level(&call.request, via)) {
+            return cx.blocked(id, blocked);
         }
         if coalescing.is_some_and(|(key, _)| self.coalescer.join_poll(cx, id, key)) {
             return;
@@ -187,7 +187,7 @@ impl Router {
 
     /// Handles the response to a forwarded call.
     pub fn forwarded_response(&mut self, cx: &mut Context<'_>, from: NodeId, response: ForwardedResponse) {
-        let ForwardedResponse { id, result, path } = response;
+        let ForwardedResponse { id, result, path, .. } = response;
         let Some(call) = cx.calls.get_mut(id).filter(|call| call.state == CallState::Forwarded(from)) else {
             return;
         };
@@ -347,6 +347,7 @@ fn send_request(cx: &mut Context<'_>, id: CallId, target: NodeId, via: NodeId) {
         timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
         request,
         order: call.order,
+        format: FrameFormat::of_level(cx.env.meta.feature_level),
     };
     call.may_be_executed |= properties.mutates;
     call.tries += 1;
@@ -357,7 +358,7 @@ fn send_request(cx: &mut Context<'_>, id: CallId, target: NodeId, via: NodeId) {
 
 /// Handles a request from another peer.
 pub(crate) fn forwarded_request(cx: &mut Context<'_>, from: NodeId, forwarded: ForwardedRequest) {
-    let ForwardedRequest { id, target, mut path, ttl, timeout_ms, request, order } = forwarded;
+    let ForwardedRequest { id, target, mut path, ttl, timeout_ms, request, order, .. } = forwarded;
     path.push(cx.env.vertex);
     let deadline_ms = cx.env.now.mono_ms + u64::from(timeout_ms);
     let mut call = Call::new(Origin::Peer(from, id), request, deadline_ms, path);

@@ -59,6 +59,8 @@ pub const EARLY_CLEARING: u32 = 4;
 pub const COMPACTION_REPORTS: u32 = 4;
 /// Consumer groups store when their records have failed.
 pub const RETRY_TIMES: u32 = 4;
+/// Requests and responses between peers, and snapshots of the metadata, have tagged sections.
+pub const SECTIONS: u32 = 4;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -7,7 +7,7 @@ use hcube_api::cluster::{
     Cluster, ClusterQuery, DataLoss, Group, MemberSummary, PartitionRoute, RouteQuery, SlotPlacement,
     SlotState,
 };
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::ask;
 use hcube_core::ids::ShardId;
 use hcube_core::meta::Placement;
 use hcube_core::meta::rebalancer::lacks_majority;
@@ -118,12 +118,12 @@ pub(super) async fn route(
         query => query.choose(topic.partitions)?,
     };
     // This request is routed to the leader in the same way as a publish.
-    let request = Request::Describe { topic: topic_ref(&topic), partition };
+    let request = ask::Describe { topic: topic_ref(&topic), partition };
     let reply = broker.request_with(request, RequestKind::Other, ROUTE_TIMEOUT_MS).await;
     let view = broker.view();
     let slot = slot_of(name, partition, view.meta.slots);
     let (leader, path) = match reply {
-        Ok(BrokerReply { answer: Answer::Partition { leader, .. }, path }) => (Some(leader), path),
+        Ok(BrokerReply { answer, path }) => (Some(answer.leader), path),
         _ => (None, Vec::new()),
     };
     let placement = view.meta.placement_of(slot.into());

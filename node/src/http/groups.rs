@@ -7,8 +7,8 @@ use std::sync::Arc;
 use hcube_api::groups::{GroupList, PutGroup, ResetGroup, SelectDead};
 use hcube_api::messages::Start;
 use hcube_api::{Code, Problem, json};
-use hcube_broker::Request;
 use hcube_broker::command::GroupChange;
+use hcube_broker::request::ask;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
@@ -91,7 +91,7 @@ pub(super) async fn list(broker: &BrokerClient, topic: &Name) -> Result<Response
 pub(super) async fn delete(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
     let delete = |client: Arc<GroupClient>| async move {
         let GroupClient { topic, group, .. } = &*client;
-        let request = Request::DeleteGroup { topic: topic.name.clone(), id: topic.id, group: group.id };
+        let request = ask::DeleteGroup { topic: topic.name.clone(), id: topic.id, group: group.id };
         let path = broker.request(request).await?.path;
         broker
             .wait_applied(|meta| {

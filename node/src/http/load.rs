@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use hcube_api::load::{Balancing, BalancingMove, BusyPartition, ClusterLoad, PeerLoad};
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::ask;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::load::Traffic;
@@ -23,9 +23,7 @@ const PARTITIONS_MAX: usize = 32;
 pub(super) async fn measure(broker: &BrokerClient) -> ClusterLoad {
     let view = broker.view();
     let states = MemberStates::new(&view);
-    let nodes = states.to_ask(feature::BALANCING);
-    let select = |answer| if let Answer::NodeLoad(report) = answer { Some(report) } else { None };
-    let reports = broker.request_each(nodes, |node| Request::NodeLoad { node }, select).await;
+    let reports = broker.request_each(states.to_ask(), |node| ask::NodeLoad { node }).await;
     let mut load = ClusterLoad::default();
     let mut partitions = BTreeMap::<(TopicId, u16), Traffic>::new();
     for member in states.members() {

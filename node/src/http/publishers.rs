@@ -3,14 +3,13 @@
 use hcube_api::publishers::{Publisher, RegisterPublisher};
 use hcube_api::{Problem, json};
 use hcube_broker::command::PreviousRegistration;
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::ask;
 use hcube_core::topic::Name;
 use http::StatusCode;
 
 use super::body::Response;
 use super::response;
 use crate::service::broker::{BrokerClient, BrokerReply};
-use crate::service::error::unexpected_answer;
 
 /// `POST /v1/publishers`
 pub(super) async fn register(broker: &BrokerClient, body: &[u8]) -> Result<Response, Problem> {
@@ -24,13 +23,12 @@ pub(super) async fn register(broker: &BrokerClient, body: &[u8]) -> Result<Respo
         // A random ID is unique, so an anonymous publisher needs no registration.
         None => (Publisher { producer_id: new_id, epoch: 0, name: None }, vec![view.status.vertex]),
         Some(name) => {
-            let request = Request::RegisterPublisher {
+            let request = ask::RegisterPublisher {
                 name: broker.registered_name(&name)?,
                 id: new_id,
                 previous: PreviousRegistration { epoch, fenced_by },
             };
-            let BrokerReply { answer, path } = broker.request(request).await?;
-            let Answer::Publisher(registered) = answer else { return Err(unexpected_answer(&answer)) };
+            let BrokerReply { answer: registered, path } = broker.request(request).await?;
             let publisher =
                 Publisher { producer_id: registered.id, epoch: registered.epoch, name: Some(name) };
             (publisher, path)
@@ -43,7 +41,7 @@ pub(super) async fn register(broker: &BrokerClient, body: &[u8]) -> Result<Respo
 
 /// `DELETE /v1/publishers/{publisher}`
 pub(super) async fn remove(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
-    let request = Request::UnregisterPublisher { name: broker.registered_name(name)? };
+    let request = ask::UnregisterPublisher { name: broker.registered_name(name)? };
     let path = broker.request(request).await?.path;
     let mut response = response::empty(StatusCode::NO_CONTENT);
     response::set_path(&mut response, &path, broker.view().dimension);

@@ -9,7 +9,7 @@ use hcube_api::topics::{
     TopicDescription, TopicDetails, TopicOverview, TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, Problem, json};
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::{answer, ask};
 use hcube_core::access::Verb;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
@@ -107,7 +107,7 @@ async fn offsets(broker: &BrokerClient, topics: &[&Topic]) -> Vec<Vec<OffsetRang
     }
     let requests = by_slot.into_iter().map(|(slot, found)| {
         let partitions = found.iter().map(|(index, partition)| (topics[*index].id, *partition)).collect();
-        let (broker, request) = (broker.clone(), Request::SlotOffsets { slot, partitions });
+        let (broker, request) = (broker.clone(), ask::SlotOffsets { slot, partitions });
         async move { (found, broker.request_with(request, RequestKind::Other, DESCRIBE_TIMEOUT_MS).await) }
     });
     let requests: Vec<_> = requests.collect();
@@ -115,7 +115,7 @@ async fn offsets(broker: &BrokerClient, topics: &[&Topic]) -> Vec<Vec<OffsetRang
     let mut offsets: Vec<Vec<OffsetRange>> =
         topics.iter().map(|topic| vec![OffsetRange::default(); topic.partitions.into()]).collect();
     while let Some((found, reply)) = replies.next().await {
-        if let Ok(BrokerReply { answer: Answer::SlotOffsets(ranges), .. }) = reply {
+        if let Ok(BrokerReply { answer: ranges, .. }) = reply {
             for ((index, partition), range) in found.into_iter().zip(ranges) {
                 offsets[index][usize::from(partition)] =
                     OffsetRange { start_offset: Some(range.start), high_watermark: Some(range.end) };
@@ -165,7 +165,7 @@ pub(super) async fn purge(broker: &BrokerClient, name: &Name, body: &[u8]) -> Re
         let offsets = resolve_offsets(broker, &topic, before, *partition, End::Stored).await?;
         let not_empty = offsets.into_iter().filter(|(_, before)| *before > 0);
         let requests = not_empty.map(|(partition, before)| {
-            broker.request(Request::DeleteRecords { topic: topic_ref(&topic), partition, before })
+            broker.request(ask::DeleteRecords { topic: topic_ref(&topic), partition, before })
         });
         let mut requests = futures_util::stream::iter(requests).buffer_unordered(CONCURRENCY);
         while let Some(reply) = requests.next().await {
@@ -204,7 +204,7 @@ fn new_topic(view: &ClusterView, topic: &Topic) -> TopicDetails {
 async fn described_topic(broker: &BrokerClient, topic: &Topic) -> Result<TopicDetails, Problem> {
     let view = broker.view();
     let describe = |partition| {
-        let (broker, request) = (broker.clone(), Request::Describe { topic: topic_ref(topic), partition });
+        let (broker, request) = (broker.clone(), ask::Describe { topic: topic_ref(topic), partition });
         async move { (partition, broker.request_with(request, RequestKind::Other, DESCRIBE_TIMEOUT_MS).await) }
     };
     let replies = futures_util::stream::iter((0..topic.partitions).map(describe))
@@ -268,10 +268,8 @@ fn planned_partition(view: &ClusterView, topic: &Topic, partition: u16) -> Parti
 }
 
 /// The same partition, updated with its leader's answer.
-fn reported_partition(view: &ClusterView, planned: Partition, answer: &Answer) -> Partition {
-    let Answer::Partition { log_start, high_watermark, leader, replicas, .. } = answer else {
-        return planned;
-    };
+fn reported_partition(view: &ClusterView, planned: Partition, answer: &answer::Partition) -> Partition {
+    let answer::Partition { log_start, high_watermark, leader, replicas, .. } = answer;
     let update = |replica: ReplicaInfo| {
         let status = replicas.iter().find(|status| status.node == replica.node_id);
         let votes = status.map_or(replica.votes, |status| status.votes);

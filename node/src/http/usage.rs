@@ -5,9 +5,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerCompaction, PeerDisk, TopicSize};
-use hcube_broker::request::OpenRun;
-use hcube_broker::{Answer, Request};
-use hcube_core::feature;
+use hcube_broker::request::{OpenRun, ask};
 use hcube_core::topic::Name;
 use http::StatusCode;
 use serde::Serialize;
@@ -16,7 +14,7 @@ use super::body::Response;
 use super::response;
 use crate::service::broker::{BrokerClient, topic_ref};
 use crate::service::caller::TopicAccess;
-use crate::service::error::{RequestKind, unexpected_answer};
+use crate::service::error::RequestKind;
 use crate::service::groups::GroupClient;
 use crate::service::member_status::MemberStates;
 use crate::service::reader::partitions::CONCURRENCY;
@@ -28,11 +26,8 @@ const SIZE_TIMEOUT_MS: u32 = 2_000;
 pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
     let topic = &broker.topic(name, TopicAccess::Describe).await?;
     let measure = |partition| async move {
-        let request = Request::Describe { topic: topic_ref(topic), partition };
-        match broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer {
-            Answer::Partition { bytes, .. } => Some(bytes),
-            _ => None,
-        }
+        let request = ask::Describe { topic: topic_ref(topic), partition };
+        Some(broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer.bytes)
     };
     let mut size = TopicSize::default();
     size.partition_bytes =
@@ -44,12 +39,8 @@ pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Res
 pub(super) async fn disks(broker: &BrokerClient) -> Response {
     let view = broker.view();
     let states = MemberStates::new(&view);
-    let nodes = states.to_ask(feature::USAGE_REPORTS);
-    let select = |answer| if let Answer::NodeDisk(disk) = answer { Some(disk) } else { None };
-    let reports = broker.request_each(nodes, |node| Request::NodeDisk { node }, select);
-    let nodes = states.to_ask(feature::COMPACTION_REPORTS);
-    let select = |answer| if let Answer::NodeCompaction(status) = answer { Some(status) } else { None };
-    let compactions = broker.request_each(nodes, |node| Request::NodeCompaction { node }, select);
+    let reports = broker.request_each(states.to_ask(), |node| ask::NodeDisk { node });
+    let compactions = broker.request_each(states.to_ask(), |node| ask::NodeCompaction { node });
     let (reports, compactions) = futures_util::future::join(reports, compactions).await;
     let mut list = DiskList::default();
     for member in states.members() {
@@ -73,7 +64,6 @@ pub(super) async fn disks(broker: &BrokerClient) -> Response {
 /// `GET /v1/topics/{topic}/groups/{group}/deliveries`
 pub(super) async fn deliveries(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
     let list = |client: Arc<GroupClient>| async move {
-        broker.require_level(feature::USAGE_REPORTS)?;
         let partitions = (0..client.topic.partitions).map(|partition| in_partition(&client, partition));
         let partitions: Vec<_> = partitions.collect();
         let mut list = DeliveryList::default();
@@ -94,11 +84,8 @@ async fn in_partition(client: &GroupClient, partition: u16) -> Result<Vec<OpenDe
         delivery.remaining_ms = run.remaining_ms;
         delivery
     };
-    let request = Request::OpenRuns { topic: topic_ref(&client.topic), partition, group: client.group.id };
-    match client.broker.request_list(request).await?.answer {
-        Answer::OpenRuns(runs) => Ok(runs.into_iter().map(delivery).collect()),
-        other => Err(unexpected_answer(&other)),
-    }
+    let request = ask::OpenRuns { topic: topic_ref(&client.topic), partition, group: client.group.id };
+    Ok(client.broker.request_list(request).await?.answer.into_iter().map(delivery).collect())
 }
 
 pub(super) fn respond(broker: &BrokerClient, body: &impl Serialize) -> Response {

@@ -76,9 +76,7 @@ pub(super) fn publish_code(problem: &Problem) -> i16 {
         // Only after this code do producers request metadata, and find a peer that reaches the leader.
         Code::NoLeader | Code::MajorityLost | Code::NotReady => ErrorCode::NotLeaderOrFollower.into(),
         // Kafka's code for its internal topics.
-        Code::Forbidden if problem.extra.get("reason").is_some_and(|reason| reason == RESERVED_TOPIC) => {
-            ErrorCode::InvalidTopicException.into()
-        }
+        Code::Forbidden if has_reason(problem, RESERVED_TOPIC) => ErrorCode::InvalidTopicException.into(),
         _ => code(problem),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::ask;
 use hcube_core::meta::{Placement, Topic};
 use hcube_core::topic::slot_of;
 use kacrab_protocol::KafkaString;
@@ -71,11 +71,10 @@ pub(super) async fn describe(
 }
 
 async fn size(context: &KafkaContext, topic: &Topic, partition: u16) -> Option<DescribeLogDirsPartition> {
-    let reply = context.broker.request(Request::Describe { topic: topic_ref(topic), partition }).await;
-    let Answer::Partition { bytes, .. } = reply.ok()?.answer else { return None };
+    let reply = context.broker.request(ask::Describe { topic: topic_ref(topic), partition }).await;
     Some(
         DescribeLogDirsPartition::default()
             .with_partition_index(partition.into())
-            .with_partition_size(bytes.cast_signed()),
+            .with_partition_size(reply.ok()?.answer.bytes.cast_signed()),
     )
 }

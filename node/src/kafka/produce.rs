@@ -8,8 +8,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
+use hcube_broker::request::ask;
 use hcube_broker::transaction::TransactionRef;
-use hcube_broker::{Answer, Request as BrokerRequest};
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::BatchProducer;
@@ -261,10 +261,8 @@ fn refuse_successor(index: i32) -> PartitionProduceResponse {
 
 /// The first stored offset of a partition.
 async fn log_start(broker: &BrokerClient, topic: &Topic, partition: u16) -> Option<i64> {
-    match broker.request(BrokerRequest::Describe { topic: topic_ref(topic), partition }).await.ok()?.answer {
-        Answer::Partition { log_start, .. } => Some(log_start.cast_signed()),
-        _ => None,
-    }
+    let reply = broker.request(ask::Describe { topic: topic_ref(topic), partition }).await;
+    Some(reply.ok()?.answer.log_start.cast_signed())
 }
 
 /// Gives a producer a random id, or the next epoch of the id that it has. Without transactions, an id needs no registration.

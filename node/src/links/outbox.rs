@@ -237,7 +237,7 @@ pub(super) mod tests {
         let batches = vec![StoredBatch { base_offset: 0, timestamp_ms: 0, batch: vec![0; bytes].into() }];
         let pulled = Answer::Pulled { from: 0, batches, high_watermark: 0, log_start: 0, ends: None };
         let result: Result<_, Error> = Ok(pulled);
-        Frame::Response(ForwardedResponse { id, result, path: Vec::new() })
+        Frame::Response(ForwardedResponse { id, result, path: Vec::new(), format: Default::default() })
     }
 
     #[tokio::test]

@@ -222,6 +222,7 @@ mod tests {
             timeout_ms: 1,
             request,
             order: None,
+            format: Default::default(),
         })
     }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use hcube_api::admin::is_invitation;
+use hcube_api::keys::has_reason;
 use hcube_api::{Code, Problem};
 use hcube_core::access::Identity;
 use sha2::{Digest as _, Sha256};
@@ -139,10 +140,6 @@ impl Service {
         }
         Ok(Caller::invited(name.clone()))
     }
-}
-
-fn has_reason(problem: &Problem, reason: &str) -> bool {
-    problem.extra.get("reason").is_some_and(|found| found == reason)
 }
 
 /// The problem of a request that needs the administration token.

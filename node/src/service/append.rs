@@ -9,9 +9,9 @@ use hcube_api::messages::{
     BatchAck, FailedPart, ParsedMessage, PublishAck, PublishRequest, unknown_partition,
 };
 use hcube_api::{Code, Problem};
-use hcube_broker::request::TransactionalPublish;
+use hcube_broker::request::{TransactionalPublish, answer};
 use hcube_broker::transaction::TransactionRef;
-use hcube_broker::{Answer, ConnectionId, PublishConnection, Request};
+use hcube_broker::{ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
 use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
@@ -22,7 +22,7 @@ use hcube_core::topic::Name;
 use super::blocking::run_blocking;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::PUBLISH;
-use super::error::{RequestKind, needs_level, unexpected_answer};
+use super::error::{RequestKind, needs_level};
 use super::key_layout::announce_strays;
 
 /// Partitions that one request appends to concurrently.
@@ -269,9 +269,7 @@ fn send(
     let (broker, partitions) = (broker.clone(), topic.partitions);
     Ok(async move {
         let BrokerReply { answer, path } = broker.translate(reply.await, request_kind(producer), shard)?;
-        let Answer::Published { base_offset, records, timestamp_ms, duplicate, replicas } = answer else {
-            return Err(unexpected_answer(&answer));
-        };
+        let answer::Published { base_offset, records, timestamp_ms, duplicate, replicas } = answer;
         let ack = PublishAck { partition, offset: base_offset, count: records, timestamp_ms, duplicate };
         let replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
         Ok(Appended { ack, replicas, partitions, path })

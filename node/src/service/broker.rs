@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::{SlotStatus, TopicRef};
-use hcube_broker::{Answer, Reply, Request};
+use hcube_broker::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
+use hcube_broker::{Answer, Error, Reply, Request};
 use hcube_core::access::Quota;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::rebalancer::lacks_majority;
@@ -33,9 +33,49 @@ const RECOVERY_RETRY_MS: u64 = 5_000;
 
 /// A successful answer and the path that the request took.
 #[derive(Debug)]
-pub(crate) struct BrokerReply {
-    pub answer: Answer,
+pub(crate) struct BrokerReply<A = Answer> {
+    pub answer: A,
     pub path: Vec<Vertex>,
+}
+
+impl BrokerReply {
+    fn typed<A: FromAnswer>(self) -> Result<BrokerReply<A>, Problem> {
+        let answer =
+            A::from_answer(self.answer).ok_or_else(|| unexpected_answer(std::any::type_name::<A>()))?;
+        Ok(BrokerReply { answer, path: self.path })
+    }
+}
+
+/// An answer of the wrong type, which is a bug.
+fn unexpected_answer(expected: &str) -> Problem {
+    let detail = "the broker's answer does not match the request";
+    tracing::error!(expected, "{detail}");
+    Problem::new(Code::Internal, detail)
+}
+
+/// The problem for the client, with the broker's error for those who handle it.
+#[derive(Debug)]
+pub(crate) struct FailedRequest {
+    pub problem: Problem,
+    cause: Option<Box<Error>>,
+}
+
+impl FailedRequest {
+    pub fn cause(&self) -> Option<&Error> {
+        self.cause.as_deref()
+    }
+}
+
+impl From<Problem> for FailedRequest {
+    fn from(problem: Problem) -> Self {
+        Self { problem, cause: None }
+    }
+}
+
+impl From<FailedRequest> for Problem {
+    fn from(failed: FailedRequest) -> Self {
+        failed.problem
+    }
 }
 
 /// The broker of a peer that belongs to a hypercube, for the requests of one client. Cheap to clone.
@@ -63,56 +103,76 @@ impl BrokerClient {
     ///
     /// # Errors
     /// Those of [`Self::request`] and [`ResponseMemory::add`].
-    pub async fn request_list(&self, request: Request) -> Result<BrokerReply, Problem> {
+    pub async fn request_list<R: Ask>(&self, request: R) -> Result<BrokerReply<R::Answer>, Problem> {
         self.memory.check()?;
-        let reply = self.request(request).await?;
+        let reply = self.send(request.into_request(), RequestKind::Other, self.timeout_ms).await?;
         self.memory.add(2 * hcube_broker::lists::list_bytes(&reply.answer))?;
-        Ok(reply)
+        reply.typed()
     }
 
     /// Sends a request that is not a publish, with the default timeout.
     ///
     /// # Errors
-    /// The broker's error as a problem.
-    pub async fn request(&self, request: Request) -> Result<BrokerReply, Problem> {
-        self.request_with(request, RequestKind::Other, self.timeout_ms).await
+    /// The broker's error as a problem; `not-ready` below the feature level of the request.
+    pub async fn request<R: Ask>(&self, request: R) -> Result<BrokerReply<R::Answer>, Problem> {
+        self.send(request.into_request(), RequestKind::Other, self.timeout_ms).await?.typed()
     }
 
-    /// Sends a request.
-    ///
-    /// # Errors
-    /// The broker's error as a problem.
-    pub async fn request_with(
+    /// Like [`Self::request`], for any kind and timeout.
+    pub async fn request_with<R: Ask>(
+        &self,
+        request: R,
+        kind: RequestKind,
+        timeout_ms: u32,
+    ) -> Result<BrokerReply<R::Answer>, Problem> {
+        self.send(request.into_request(), kind, timeout_ms).await?.typed()
+    }
+
+    /// Like [`Self::request_with`], for callers that handle some of the broker's errors.
+    pub async fn try_request<R: Ask>(
+        &self,
+        request: R,
+        kind: RequestKind,
+        timeout_ms: u32,
+    ) -> Result<BrokerReply<R::Answer>, FailedRequest> {
+        Ok(self.send(request.into_request(), kind, timeout_ms).await?.typed()?)
+    }
+
+    async fn send(
         &self,
         request: Request,
         kind: RequestKind,
         timeout_ms: u32,
-    ) -> Result<BrokerReply, Problem> {
+    ) -> Result<BrokerReply, FailedRequest> {
+        self.require_level(request.properties().cluster_level(self.handle.node()))?;
         let shard = request.shard(&self.handle.meta());
         self.translate(self.handle.request(request, timeout_ms).await, kind, shard)
     }
 
     /// Translates the reply of a shard.
-    ///
-    /// # Errors
-    /// The broker's error as a problem.
-    pub fn translate(&self, reply: Reply, kind: RequestKind, shard: ShardId) -> Result<BrokerReply, Problem> {
-        match reply.result {
-            Ok(answer) => Ok(BrokerReply { answer, path: reply.path }),
-            Err(error) => Err(self.explain(error::from_broker(&error, kind), shard)),
-        }
+    pub fn translate<A: FromAnswer>(
+        &self,
+        reply: Reply,
+        kind: RequestKind,
+        shard: ShardId,
+    ) -> Result<BrokerReply<A>, FailedRequest> {
+        let answer = reply.result.map_err(|error| FailedRequest {
+            problem: self.explain(error::from_broker(&error, kind), shard),
+            cause: Some(Box::new(error)),
+        })?;
+        Ok(BrokerReply { answer, path: reply.path }.typed()?)
     }
 
-    /// Sends a read request to each of these nodes. The response has `None` for those that do not respond in time.
-    pub async fn request_each<T>(
+    /// Sends a read request to each of these nodes. The response has `None` for those that do not respond in time, and
+    /// below the request's feature level for all but this one.
+    pub async fn request_each<R: Ask>(
         &self,
         nodes: BTreeSet<NodeId>,
-        request: impl Fn(NodeId) -> Request,
-        select: impl Fn(Answer) -> Option<T>,
-    ) -> BTreeMap<NodeId, Option<T>> {
+        request: impl Fn(NodeId) -> R,
+    ) -> BTreeMap<NodeId, Option<R::Answer>> {
         let send = async |node: NodeId| {
             let reply = self.request_with(request(node), RequestKind::Other, NODE_TIMEOUT_MS).await;
-            (node, reply.ok().and_then(|BrokerReply { answer, .. }| select(answer)))
+            (node, reply.ok().map(|reply| reply.answer))
         };
         stream::iter(nodes.into_iter().map(send)).buffer_unordered(NODE_CONCURRENCY).collect().await
     }
@@ -130,8 +190,7 @@ impl BrokerClient {
 
     /// The slots of each of these nodes, or `None` if it does not respond in time.
     pub async fn slot_statuses(&self, nodes: BTreeSet<NodeId>) -> BTreeMap<NodeId, Option<Vec<SlotStatus>>> {
-        let slots = |answer| if let Answer::NodeStatus(slots) = answer { Some(slots) } else { None };
-        self.request_each(nodes, |node| Request::NodeStatus { node }, slots).await
+        self.request_each(nodes, |node| ask::NodeStatus { node }).await
     }
 
     /// Adds the probable reason to a problem without an outcome.

@@ -7,15 +7,13 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction};
-use hcube_broker::request::StartPosition;
+use hcube_broker::request::{StartPosition, ask};
 use hcube_broker::slot::{COUNTED_BYTES_MAX, MessageCount, Tally};
 use hcube_broker::transaction::Isolation;
-use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::meta::{Meta, Topic};
 
 use super::broker::{BrokerClient, topic_ref};
-use super::error::unexpected_answer;
 use super::reader::{ReadLimits, TopicReader};
 
 /// Partitions that are described concurrently.
@@ -70,16 +68,8 @@ impl BrokerClient {
     /// # Errors
     /// Those of the leader.
     pub async fn tally(&self, topic: &Topic, partition: u16, from: u64) -> Result<Tally, Problem> {
-        let request = Request::DescribeCompaction { topic: topic_ref(topic), partition, from };
-        let mut tally = match self.request(request).await?.answer {
-            Answer::Tally(tally) => *tally,
-            Answer::Compaction { state, messages, .. } => Tally {
-                compaction: state,
-                count: MessageCount { committed: messages, open: 0 },
-                ..Tally::default()
-            },
-            other => return Err(unexpected_answer(&other)),
-        };
+        let request = ask::DescribeCompaction { topic: topic_ref(topic), partition, from };
+        let mut tally = self.request(request).await?.answer;
         let Some((offsets, rest)) = tally.estimated.take() else { return Ok(tally) };
         let count = |isolation| self.count_messages(topic, partition, &offsets, isolation).boxed();
         let committed = count(Isolation::Settled).await;

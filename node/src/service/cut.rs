@@ -6,8 +6,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hcube_api::cut::{Cut, OpenBatches, PartitionCut, TopicCut};
 use hcube_api::{Code, Problem};
+use hcube_broker::Answer;
+use hcube_broker::request::{Ask, ask};
 use hcube_broker::transaction::PauseTicket;
-use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
@@ -15,7 +16,7 @@ use hcube_core::topic::{Name, slot_of};
 
 use super::broker::BrokerClient;
 use super::caller::SUBSCRIBE;
-use super::error::{needs_level, unexpected_answer};
+use super::error::needs_level;
 use super::kafka_commits;
 use super::response_memory::PARTITION_BYTES;
 
@@ -48,11 +49,11 @@ pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<Cut, P
 
 async fn note_in_pause(broker: BrokerClient, topics: Vec<Arc<Topic>>) -> Result<Cut, Problem> {
     let pause = rand::random();
-    let resume = |slot| Request::ResumeCommits { slot, pause };
+    let resume = |slot| ask::ResumeCommits { slot, pause };
     // No commit waits for a pause that a slot without a leader would spoil.
     at_coordinators(&broker, resume).await?;
     let begin =
-        |slot| Request::PauseCommits { slot, pause, topics: topics.iter().map(|topic| topic.id).collect() };
+        |slot| ask::PauseCommits { slot, pause, topics: topics.iter().map(|topic| topic.id).collect() };
     let noted =
         async { Ok::<_, Problem>((at_coordinators(&broker, begin).await?, note(&broker, &topics).await?)) }
             .await;
@@ -61,20 +62,14 @@ async fn note_in_pause(broker: BrokerClient, topics: Vec<Arc<Topic>>) -> Result<
     if begun == ended? { Ok(cut) } else { Err(interrupted()) }
 }
 
-async fn at_coordinators(
+async fn at_coordinators<R: Ask<Answer = Option<PauseTicket>>>(
     broker: &BrokerClient,
-    request: impl Fn(Slot) -> Request,
+    request: impl Fn(Slot) -> R,
 ) -> Result<Vec<Option<PauseTicket>>, Problem> {
     let broker = BrokerClient { timeout_ms: STEP_TIMEOUT_MS, ..broker.clone() };
     let requests: Vec<_> =
         (0..broker.handle.meta().slots).map(|slot| broker.request(request(Slot(slot)))).collect();
-    let replies = join_all(requests).await.into_iter();
-    replies
-        .map(|reply| match reply?.answer {
-            Answer::Pause(ticket) => Ok(ticket),
-            other => Err(unexpected_answer(&other)),
-        })
-        .collect()
+    join_all(requests).await.into_iter().map(|reply| Ok(reply?.answer)).collect()
 }
 
 /// Reads the commits before the ends, so that none is after its end.
@@ -94,12 +89,10 @@ async fn note(broker: &BrokerClient, topics: &[Arc<Topic>]) -> Result<Cut, Probl
     let mut requests = Vec::new();
     for (slot, found) in &by_slot {
         let partitions = found.iter().map(|(index, partition)| (topics[*index].id, *partition)).collect();
-        requests.push(broker.request(Request::SlotEnds { slot: *slot, partitions }));
+        requests.push(broker.request(ask::SlotEnds { slot: *slot, partitions }));
     }
     for (reply, found) in join_all(requests).await.into_iter().zip(by_slot.into_values()) {
-        let answer = reply?.answer;
-        let Answer::SlotEnds(all) = answer else { return Err(unexpected_answer(&answer)) };
-        for ((index, partition), ends) in found.into_iter().zip(all) {
+        for ((index, partition), ends) in found.into_iter().zip(reply?.answer) {
             let cut = &mut cuts[index].partitions[usize::from(partition)];
             cut.end = ends.stored;
             cut.open = ends.open.map(|open| {

@@ -5,8 +5,8 @@ mod change;
 use hcube_api::messages::BatchAck;
 use hcube_api::topics::RetentionPolicy;
 use hcube_api::{Code, Problem};
+use hcube_broker::Error;
 use hcube_broker::transaction::TransactionError;
-use hcube_broker::{Answer, Error};
 use hcube_core::topic::Name;
 
 /// Milliseconds after which a client may retry a request that exceeded a limit, or that came before the peer was ready.
@@ -17,9 +17,6 @@ const ELECTION_RETRY_MS: u64 = 500;
 const PRODUCERS_RETRY_MS: u64 = 10_000;
 /// Milliseconds after which retention may have freed space on a full disk.
 const DISK_RETRY_MS: u64 = 5_000;
-
-/// The member of a problem that marks a change of settings which another one has overtaken.
-pub(crate) const CONFLICT: &str = "conflict";
 
 /// The member `reason` of problems that only transactions have.
 pub(crate) const UNKNOWN_TRANSACTIONAL_ID: &str = "unknown-transactional-id";
@@ -72,7 +69,7 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
         Error::OutcomeUnknown => unknown_outcome(kind),
         Error::ReplicaNotFound => as_is(Code::ReplicaNotHere),
         Error::Overloaded => as_is(Code::Overloaded).retry_after_ms(ELECTION_RETRY_MS),
-        Error::Conflict => as_is(Code::Overloaded).with(CONFLICT, true).retry_after_ms(ELECTION_RETRY_MS),
+        Error::Conflict => as_is(Code::Overloaded).with("conflict", true).retry_after_ms(ELECTION_RETRY_MS),
         Error::DiskFull => as_is(Code::DiskFull).retry_after_ms(DISK_RETRY_MS),
         Error::Transaction(refusal) => match refusal {
             TransactionError::UnknownId => {
@@ -147,12 +144,6 @@ pub(crate) fn overloaded(what: &str) -> Problem {
 
 pub(crate) fn unknown_topic(name: &Name) -> Problem {
     Problem::new(Code::UnknownTopic, format!("topic {name} does not exist"))
-}
-
-/// An answer of the wrong type, which is a bug.
-pub(crate) fn unexpected_answer(answer: &Answer) -> Problem {
-    tracing::error!(?answer, "the broker's answer does not match the request");
-    Problem::new(Code::Internal, "the broker's answer does not match the request")
 }
 
 /// Whether a request may have failed because this peer has old metadata of the topic. A batch that was stored in part must

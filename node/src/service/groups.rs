@@ -12,7 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::groups::{GroupDescription, GroupLag, GroupPartition};
 use hcube_api::{Code, Problem};
 use hcube_broker::command::GroupChange;
-use hcube_broker::request::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take};
+use hcube_broker::request::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, answer, ask};
 use hcube_broker::{Answer, Request};
 use hcube_core::consumer_group::{ConsumerGroup, GroupSettings};
 use hcube_core::ids::Vertex;
@@ -21,7 +21,7 @@ use hcube_core::topic::Name;
 
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::{SUBSCRIBE, since_1970_ms};
-use super::error::{RequestKind, unexpected_answer};
+use super::error::RequestKind;
 use crate::Handle;
 use crate::metrics::Metrics;
 
@@ -140,14 +140,10 @@ impl GroupClient {
         let request =
             Consume { topic: topic_ref(&self.topic), partition, group: self.group.id, changes, take };
         let timeout_ms = self.broker.timeout_ms.saturating_add(wait_ms);
-        let reply = self.broker.request_with(Request::Consume(request), RequestKind::Other, timeout_ms).await;
+        let reply = self.broker.request_with(request, RequestKind::Other, timeout_ms).await;
         let reply = reply.map_err(|problem| self.explain(problem))?;
-        match reply.answer {
-            Answer::Consumed { lost, run, available } => {
-                Ok(Consumed { lost, run, available, path: reply.path })
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let answer::Consumed { lost, run, available } = reply.answer;
+        Ok(Consumed { lost, run, available, path: reply.path })
     }
 
     /// Names the group in the problem of a full disk: readers do not expect to need space.
@@ -176,17 +172,13 @@ impl GroupClient {
     async fn positions(&self, dead_from: Option<u64>) -> Result<Positions, Problem> {
         let describe = |partition| async move {
             let (topic, group) = (topic_ref(&self.topic), self.group.id);
-            let request = Request::DescribeGroup { topic, partition, group, dead_from };
+            let request = ask::DescribeGroup { topic, partition, group, dead_from };
             let BrokerReply { answer, path } = self.broker.request(request).await?;
-            match answer {
-                Answer::Group { position, dead } => Ok((partition, position, dead, path)),
-                Answer::EstimatedGroup { position, dead, unread_from, lag_before } => {
-                    let lag = lag_before
-                        + self.broker.tally(&self.topic, partition, unread_from).await?.count.all();
-                    Ok((partition, GroupPosition { lag, ..position }, dead, path))
-                }
-                other => Err(unexpected_answer(&other)),
+            let answer::GroupReport { mut position, dead, uncounted_from } = answer;
+            if let Some(from) = uncounted_from {
+                position.lag += self.broker.tally(&self.topic, partition, from).await?.count.all();
             }
+            Ok::<_, Problem>((partition, position, dead, path))
         };
         let requests = stream::iter((0..self.topic.partitions).map(describe));
         let mut all: Vec<_> = requests.buffer_unordered(CONCURRENCY).try_collect().await?;
@@ -261,17 +253,10 @@ pub(crate) async fn put_settings(
     settings: Option<GroupSettings>,
 ) -> Result<Arc<Topic>, Problem> {
     let (id, name) = (topic.id, stored_name.clone());
-    let request = Request::PutGroup { topic: topic.name.clone(), id, name, settings };
-    match broker.request(request).await?.answer {
-        Answer::Topic(info) => {
-            let topic = Arc::new(Topic::from(info));
-            broker
-                .wait_applied(|meta| {
-                    meta.topics_version() >= topic.groups.last().map_or(0, |group| group.id.0)
-                })
-                .await;
-            Ok(topic)
-        }
-        other => Err(unexpected_answer(&other)),
-    }
+    let request = ask::PutGroup { topic: topic.name.clone(), id, name, settings };
+    let topic = Arc::new(Topic::from(broker.request(request).await?.answer));
+    broker
+        .wait_applied(|meta| meta.topics_version() >= topic.groups.last().map_or(0, |group| group.id.0))
+        .await;
+    Ok(topic)
 }

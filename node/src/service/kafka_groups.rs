@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use hcube_api::topics::{CreateTopic, Partitions};
 use hcube_api::{Code, Problem};
 use hcube_broker::coordinator::BODY_BYTES_MAX;
-use hcube_broker::request::TransactionalPublish;
+use hcube_broker::request::{TransactionalPublish, ask};
 use hcube_broker::transaction::{Participant, TransactionRef};
 use hcube_broker::{Answer, Request};
 use hcube_coordinator::entry::{Commit, commit_records, committed_partitions};
@@ -24,7 +24,7 @@ use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, kafka_groups_topic, slot_
 
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::Caller;
-use super::error::{needs_level, not_ready, unexpected_answer};
+use super::error::{needs_level, not_ready};
 use super::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
 
 /// Bytes of a group's name at most, as in Kafka.
@@ -218,10 +218,7 @@ impl BrokerClient {
     /// Those of the partition's leader.
     pub async fn find_coordinator(&self, partition: u16) -> Result<NodeId, Problem> {
         let topic = topic_ref(&*self.groups_topic().await?);
-        match self.request(Request::Describe { topic, partition }).await?.answer {
-            Answer::Partition { leader, .. } => Ok(leader),
-            other => Err(unexpected_answer(&other)),
-        }
+        Ok(self.request(ask::Describe { topic, partition }).await?.answer.leader)
     }
 
     /// The partition of a group, as a participant of transactions.

@@ -19,8 +19,7 @@ use std::time::Duration;
 use hcube_api::keys::{KeyRequest, KeysPage, KeysQuery};
 use hcube_api::messages::Message;
 use hcube_api::{Code, Problem};
-use hcube_broker::request::StartPosition;
-use hcube_broker::{Answer, Request};
+use hcube_broker::request::{StartPosition, ask};
 use hcube_core::ids::TopicId;
 use hcube_core::key::KeyHasher;
 use hcube_core::meta::Topic;
@@ -134,13 +133,13 @@ impl KeyIndexes {
         let TopicReader { broker, topic, .. } = reader;
         let mut current = None;
         if *lock(&self.metadata_retry) <= Instant::now() {
-            let request = Request::FindTopic { name: topic.name.clone() };
+            let request = ask::FindTopic { name: topic.name.clone() };
             match broker
                 .request_with(request, RequestKind::Other, METADATA_TIMEOUT_MS)
                 .await
                 .map(|reply| reply.answer)
             {
-                Ok(Answer::Topic(info)) if info.id == topic.id => current = Some(Arc::new(Topic::from(info))),
+                Ok(info) if info.id == topic.id => current = Some(Arc::new(Topic::from(info))),
                 Err(problem) if problem.code != Code::UnknownTopic => {
                     *lock(&self.metadata_retry) = Instant::now() + METADATA_PAUSE
                 }

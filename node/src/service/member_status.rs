@@ -119,12 +119,9 @@ impl<'v> MemberStates<'v> {
         }
     }
 
-    /// The members to ask for a report that exists from this feature level on: this peer, and those that are not known to be down.
-    pub fn to_ask(&self, feature_level: u32) -> BTreeSet<NodeId> {
-        let has_reports = self.view.meta.feature_level >= feature_level;
-        let may_report = |node: &NodeId| {
-            *node == self.view.status.node || (has_reports && self.is_up(*node) != Some(false))
-        };
+    /// The members to ask for a report: this peer, and those that are not known to be down.
+    pub fn to_ask(&self) -> BTreeSet<NodeId> {
+        let may_report = |node: &NodeId| *node == self.view.status.node || self.is_up(*node) != Some(false);
         self.view.meta.members.keys().copied().filter(may_report).collect()
     }
 

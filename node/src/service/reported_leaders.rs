@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use hcube_broker::{Answer, Request};
-use hcube_core::feature;
+use hcube_broker::request::ask;
 use hcube_core::ids::{NodeId, ShardId};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -37,11 +36,10 @@ impl ReportedLeaders {
             *asked_at = Some(Instant::now());
             let view = broker.view();
             let report = |node| async move {
-                let reply = broker.request_with(Request::NodeStatus { node }, RequestKind::Other, TIMEOUT_MS);
-                let Answer::NodeStatus(slots) = reply.await.ok()?.answer else { return None };
-                Some((node, slots))
+                let reply = broker.request_with(ask::NodeStatus { node }, RequestKind::Other, TIMEOUT_MS);
+                Some((node, reply.await.ok()?.answer))
             };
-            let requests = MemberStates::new(&view).to_ask(feature::BASE).into_iter().map(report);
+            let requests = MemberStates::new(&view).to_ask().into_iter().map(report);
             let reports = join_all(requests).await.into_iter().flatten().collect();
             leaders.extend(whole_view::leaders(&view, &reports));
         }

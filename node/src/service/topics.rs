@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use hcube_api::topics::{MessageBytes, NewTopic, Partitions, TopicPatch};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::TopicInfo;
-use hcube_broker::{Answer, Request};
+use hcube_broker::Error;
+use hcube_broker::request::{Ask, TopicInfo, ask};
 use hcube_core::access::{TargetTopic, Verb};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
@@ -17,9 +17,9 @@ use hcube_core::meta::settings::{
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
-use super::broker::{BrokerClient, BrokerReply};
+use super::broker::{BrokerClient, BrokerReply, FailedRequest};
 use super::caller::TopicAccess;
-use super::error::{CONFLICT, may_be_stale_topic, needs_level, not_ready, unexpected_answer, unknown_topic};
+use super::error::{RequestKind, may_be_stale_topic, needs_level, not_ready, unknown_topic};
 use super::topic_settings::{TopicSettings, set_partitioner};
 
 /// A topic after a change, which this peer has applied.
@@ -53,15 +53,14 @@ impl BrokerClient {
     /// # Errors
     /// Those of [`Self::topic`].
     pub async fn fetch_topic(&self, name: &Name, access: TopicAccess) -> Result<Arc<Topic>, Problem> {
-        let found = self.request(Request::FindTopic { name: name.clone() }).await;
+        let found = self.request(ask::FindTopic { name: name.clone() }).await;
         let rules = &self.handle.meta().access;
         match found.map(|found| found.answer) {
-            Ok(Answer::Topic(info)) => {
+            Ok(info) => {
                 let topic = Arc::new(Topic::from(info));
                 self.caller.check(rules, access, TargetTopic { name, owner: Some(&topic.owner) })?;
                 Ok(topic)
             }
-            Ok(other) => Err(unexpected_answer(&other)),
             Err(problem) if problem.code == Code::UnknownTopic => {
                 // Clients without rights must not find out which topics exist.
                 self.caller.check(rules, access, TargetTopic { name, owner: None })?;
@@ -233,13 +232,13 @@ impl BrokerClient {
             check_annotations(name, &after.annotations, self.handle.meta().feature_level)?;
             let update = TopicUpdate { name: name.clone(), id: topic.id, partitions, before, after };
             let changed = if self.handle.meta().feature_level >= feature::TOPIC_UPDATES {
-                self.change_topic(Request::UpdateTopic(Box::new(update))).await
+                self.change_topic(Box::new(update)).await
             } else {
                 self.update_unchecked(&topic, update).await
             };
             match changed {
-                Err(problem) if problem.extra.contains_key(CONFLICT) && Instant::now() < deadline => {}
-                changed => return changed.map_err(|problem| with_name(problem, name)),
+                Err(failed) if failed.cause() == Some(&Error::Conflict) && Instant::now() < deadline => {}
+                changed => return changed.map_err(|failed| with_name(failed.problem, name)),
             }
         }
     }
@@ -249,19 +248,22 @@ impl BrokerClient {
         &self,
         topic: &Arc<Topic>,
         update: TopicUpdate,
-    ) -> Result<ChangedTopic, Problem> {
+    ) -> Result<ChangedTopic, FailedRequest> {
         let TopicUpdate { name, id, partitions, before, after: StoredSettings { retention, annotations } } =
             update;
         if annotations != before.annotations {
             let topic = TopicInfo { retention, groups: Vec::new(), ..TopicInfo::from(topic) };
             self.put_topic(topic, false, annotations).await?;
         }
-        self.change_topic(Request::AlterTopic { name, id, retention, partitions }).await
+        self.change_topic(ask::AlterTopic { name, id, retention, partitions }).await
     }
 
     /// Sends a change, and waits until this peer has applied it.
-    async fn change_topic(&self, request: Request) -> Result<ChangedTopic, Problem> {
-        let changed = changed_topic(self.request(request).await?)?;
+    async fn change_topic(
+        &self,
+        request: impl Ask<Answer = TopicInfo>,
+    ) -> Result<ChangedTopic, FailedRequest> {
+        let changed = changed_topic(self.try_request(request, RequestKind::Other, self.timeout_ms).await?);
         let topic = &changed.topic;
         // An older request changes the retention without a new version.
         self.wait_applied(|meta| {
@@ -281,21 +283,21 @@ impl BrokerClient {
         annotations: Annotations,
     ) -> Result<ChangedTopic, Problem> {
         let meta = self.handle.meta();
-        let request = match annotations.keys().chain(meta.annotations(topic.id).keys()).next() {
+        let changed = match annotations.keys().chain(meta.annotations(topic.id).keys()).next() {
             Some(setting) if meta.feature_level < feature::ANNOTATIONS => {
                 return Err(needs_level(setting, feature::ANNOTATIONS).with("setting", setting.as_str()));
             }
-            Some(_) => Request::PutTopic { topic: Box::new(topic), is_new, annotations },
+            Some(_) => self.change_topic(ask::PutTopic { topic: Box::new(topic), is_new, annotations }).await,
             None => {
                 let TopicInfo { name, id, partitions, retention, owner, .. } = topic;
                 if is_new {
-                    Request::CreateTopic { name, id, partitions, retention, owner }
+                    self.change_topic(ask::CreateTopic { name, id, partitions, retention, owner }).await
                 } else {
-                    Request::AlterTopic { name, id, retention, partitions }
+                    self.change_topic(ask::AlterTopic { name, id, retention, partitions }).await
                 }
             }
         };
-        self.change_topic(request).await
+        Ok(changed?)
     }
 
     /// Changes the settings of a topic.
@@ -334,10 +336,10 @@ impl BrokerClient {
     /// Those of [`Self::with_topic`].
     pub async fn delete_topic(&self, name: &Name) -> Result<ChangedTopic, Problem> {
         let delete = |topic: Arc<Topic>| async move {
-            self.request(Request::DeleteTopic { name: topic.name.clone(), id: topic.id }).await
+            self.request(ask::DeleteTopic { name: topic.name.clone(), id: topic.id }).await
         };
         let reply = self.with_topic(name, TopicAccess::Use(Verb::Delete), delete).await;
-        let changed = changed_topic(reply.map_err(|problem| with_name(problem, name))?)?;
+        let changed = changed_topic(reply.map_err(|problem| with_name(problem, name))?);
         let topic = &changed.topic;
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;
         Ok(changed)
@@ -375,9 +377,6 @@ fn with_name(problem: Problem, name: &Name) -> Problem {
     if problem.code == Code::UnknownTopic { unknown_topic(name) } else { problem }
 }
 
-fn changed_topic(reply: BrokerReply) -> Result<ChangedTopic, Problem> {
-    match reply.answer {
-        Answer::Topic(topic) => Ok(ChangedTopic { topic: topic.into(), is_new: false, path: reply.path }),
-        other => Err(unexpected_answer(&other)),
-    }
+fn changed_topic(reply: BrokerReply<TopicInfo>) -> ChangedTopic {
+    ChangedTopic { topic: reply.answer.into(), is_new: false, path: reply.path }
 }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
+use hcube_broker::request::{DescribeTransactionalId, ask};
 use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, TransactionalIdState};
 use hcube_broker::transaction::{
-    ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionQuery,
-    TransactionalId,
+    ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionalId,
 };
-use hcube_broker::{Answer, Request};
 use hcube_coordinator::id::GroupId;
 use hcube_core::feature;
 use hcube_core::ids::{Slot, Vertex};
@@ -20,7 +19,7 @@ use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
 
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::caller::{Caller, PUBLISH, TopicAccess};
-use super::error::{needs_level, unexpected_answer};
+use super::error::needs_level;
 
 /// Slots that are listed at the same time.
 const CONCURRENCY: usize = 64;
@@ -66,10 +65,7 @@ impl BrokerClient {
         if self.caller.tenant().is_some() && !matches!(change, TransactionChange::Join { .. }) {
             self.check_may_end(id).await?;
         }
-        match self.request(Request::Transact { id: id.clone(), change }).await?.answer {
-            Answer::Transaction(answer) => Ok(answer),
-            other => Err(unexpected_answer(&other)),
-        }
+        Ok(self.request(ask::Transact { id: id.clone(), change }).await?.answer)
     }
 
     /// Aborts the open transaction of an ID. Returns false if it has none.
@@ -109,9 +105,7 @@ impl BrokerClient {
         &self,
         id: TransactionalId,
     ) -> Result<(Option<TransactionalIdState>, Option<Vertex>), Problem> {
-        let BrokerReply { answer, path } =
-            self.request(Request::QueryTransaction { id, query: TransactionQuery::Describe }).await?;
-        let Answer::TransactionalIds(mut ids) = answer else { return Err(unexpected_answer(&answer)) };
+        let BrokerReply { answer: mut ids, path } = self.request(DescribeTransactionalId(id)).await?;
         Ok((ids.pop().map(|(_, state)| state), path.last().copied()))
     }
 
@@ -127,15 +121,12 @@ impl BrokerClient {
         let scope = &self.caller.scope(&self.handle.meta().access)?;
         slots.retain(|_| self.has_transactions());
         let list = |slot| async move {
-            (
-                slot,
-                self.request_list(Request::ListTransactions { slot, scope: scope.clone(), has_idle }).await,
-            )
+            (slot, self.request_list(ask::ListTransactions { slot, scope: scope.clone(), has_idle }).await)
         };
         let mut lists = stream::iter(slots.into_iter().map(list).collect::<Vec<_>>()).buffered(CONCURRENCY);
         let (mut all, mut silent) = (Vec::new(), Vec::new());
         while let Some((slot, reply)) = lists.next().await {
-            let Ok(BrokerReply { answer: Answer::TransactionalIds(ids), .. }) = reply else {
+            let Ok(BrokerReply { answer: ids, .. }) = reply else {
                 silent.push(slot);
                 continue;
             };
@@ -175,14 +166,9 @@ impl BrokerClient {
         if !self.has_transactions() {
             return Ok(Default::default());
         }
-        match self
-            .request(Request::OpenTransactions { topic: topic_ref(topic), partition, has_producers })
-            .await?
-            .answer
-        {
-            Answer::OpenTransactions { open, producers } => Ok((open, producers)),
-            other => Err(unexpected_answer(&other)),
-        }
+        let request = ask::OpenTransactions { topic: topic_ref(topic), partition, has_producers };
+        let found = self.request(request).await?.answer;
+        Ok((found.open, found.producers))
     }
 
     /// Announces to all peers that a topic will have holes, before its first transaction. The client must have the right to publish.

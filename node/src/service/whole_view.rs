@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use hcube_broker::Status;
 use hcube_broker::request::SlotStatus;
-use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::tree::CollectTree as _;
 use tokio::sync::Mutex;
@@ -44,7 +43,7 @@ impl WholeViewCache {
 }
 
 async fn request_reports(broker: &BrokerClient) -> Reports {
-    let nodes = MemberStates::new(&broker.view()).to_ask(feature::BASE);
+    let nodes = MemberStates::new(&broker.view()).to_ask();
     let statuses = broker.slot_statuses(nodes).await;
     statuses.into_iter().filter_map(|(node, slots)| Some((node, slots?))).collect()
 }

@@ -1,4 +1,4 @@
-//! What a leader checks before it proposes a command.
+//! What a peer checks before it passes a request on, or proposes a command.
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
@@ -7,9 +7,21 @@ use super::calls::call::Blocked;
 use super::context::Context;
 use super::replicas::SlotReplica;
 use crate::command::SlotCommand;
-use crate::request::{Error, TopicRef};
+use crate::request::{Error, Request, TopicRef};
 
 impl Context<'_> {
+    /// Checks the feature level of a request before it is sent to another node, or served by this one as the leader.
+    pub fn check_level(&self, request: &Request, node: NodeId) -> Result<(), Blocked> {
+        let properties = request.properties();
+        let known = self.env.meta.feature_level;
+        if node != self.env.node {
+            let supported = self.env.links.get(&node).map_or(known, |level| known.max(*level));
+            return if supported < properties.level { Err(Error::OldLeader.into()) } else { Ok(()) };
+        }
+        // The sender knows that all peers can read the change. This one does not yet.
+        if properties.mutates && known < properties.cluster_level(node) { Err(Blocked::Park) } else { Ok(()) }
+    }
+
     /// Checks that the partition exists and its topic is not being closed. Returns the replica of its slot.
     pub fn check_not_closed(
         &self,
@@ -69,5 +81,37 @@ impl Context<'_> {
             return Err(Blocked::Park);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use hcube_core::ids::TopicId;
+    use hcube_core::meta::Change;
+
+    use super::*;
+    use crate::kernel::Kernel;
+
+    #[test]
+    fn requests_stay_away_from_older_peers_and_changes_wait_for_the_level() {
+        let topic = TopicRef { name: "a".parse().unwrap(), id: TopicId(1), version: 1 };
+        let read = Request::TimeIndex { topic: topic.clone(), partition: 0, learned: None };
+        let early = Request::Coordinate { topic, partition: 0, is_read: false, body: Vec::new().into() };
+        let change = Request::Change(Change::SetBalancing { is_on: true });
+        let [own, old, new] = [1, 2, 3].map(NodeId);
+        let mut kernel = Kernel::sole();
+        kernel.env.links.extend([(old, 2), (new, 3)]);
+        Arc::make_mut(&mut kernel.env.meta).feature_level = 2;
+        let cx = kernel.context();
+        for request in [&read, &early, &change] {
+            assert!(matches!(cx.check_level(request, old), Err(Blocked::Fail(Error::OldLeader))));
+            assert!(cx.check_level(request, new).is_ok());
+        }
+        assert!(cx.check_level(&read, own).is_ok() && cx.check_level(&early, own).is_ok());
+        assert!(matches!(cx.check_level(&change, own), Err(Blocked::Park)));
+        Arc::make_mut(&mut kernel.env.meta).feature_level = 3;
+        assert!(kernel.context().check_level(&change, own).is_ok());
     }
 }

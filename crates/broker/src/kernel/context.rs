@@ -11,7 +11,7 @@ use super::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use super::environment::Environment;
 use super::notice::Notice;
 use super::replicas::{PendingCommit, Replicas};
-use crate::frame::ForwardedResponse;
+use crate::frame::{ForwardedResponse, FrameFormat};
 use crate::request::{Answer, Error, Reply, Request};
 use crate::{Action, Frame};
 
@@ -59,7 +59,8 @@ impl Context<'_> {
         match self.remove_call(id).origin {
             Origin::Client(id) => self.actions.push(Action::Reply { id, reply: Reply { result, path } }),
             Origin::Peer(to, id) => {
-                let frame = Frame::Response(ForwardedResponse { id, result, path });
+                let format = FrameFormat::of_level(self.env.meta.feature_level);
+                let frame = Frame::Response(ForwardedResponse { id, result, path, format });
                 self.actions.push(Action::Send { to, frame });
             }
             origin => self.notices.push_back(Notice::Answered { origin, result: Box::new(result) }),

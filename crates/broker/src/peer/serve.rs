@@ -1,7 +1,6 @@
 //! Which component serves which request.
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::feature;
 use hcube_core::ids::ShardId;
 
 use super::components::Components;
@@ -89,13 +88,8 @@ impl Components {
     ) -> Result<Option<LeaderStep>, Blocked> {
         cx.check_leads(shard, self.router.leader_hints.get(&shard).copied())?;
         let call = &cx.calls[id];
+        cx.check_level(&call.request, cx.env.node)?;
         Ok(Some(match &call.request {
-            // The sender knows that all peers can read it. This one does not yet.
-            Request::Transact { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_)
-                if cx.env.meta.feature_level < feature::TRANSACTIONS =>
-            {
-                return Err(Blocked::Park);
-            }
             Request::Publish { .. } | Request::PublishInTransaction(_) => {
                 return self.batch_step(cx, id, shard);
             }

@@ -1,19 +1,24 @@
 //! Messages between peers.
 //!
 //! ```text
-//! u8 tag; 1 = Raft messages: u32 count, envelopes; 2 = request and 3 = response: postcard; 4 = cancel: u64;
-//! 5 = clock: u64; 6 = the order of a publish and its request; 7 = the isolation of a pull and its request;
-//! 8 = the ends of a partition and their response; 9 = like 7, for a pull that may lag: all postcard
+//! u8 tag; 1 = Raft messages: u32 count, envelopes; 4 = cancel: u64; 5 = clock: u64;
+//! 10 = request and 11 = response: a list of sections, then the value, in postcard
 //! ```
+//!
+//! A new field of a request or an answer is `#[serde(skip)]`, and travels as a new kind of section.
+//!
+//! Below [`feature::SECTIONS`], a frame has at most one section, and the tag says which. Requests: 2 = none, 6 = order,
+//! 7 = isolation, 9 = isolation of a pull that may lag. Responses: 3 = none, 8 = ends.
 
 use bytes::Bytes;
 use hcube_consensus::Envelope;
 use hcube_core::codec::{DecodeError, Reader, Writer};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, Vertex};
 use serde::{Deserialize, Serialize};
 
 use crate::request::{Answer, Error, Request};
-use crate::transaction::Isolation;
+use crate::transaction::{IsolatedEnds, Isolation};
 
 /// Expected size of a request or response without its records, to allocate the buffer.
 const OVERHEAD_BYTES: usize = 512;
@@ -49,6 +54,8 @@ pub struct ForwardedRequest {
     /// Only from [`hcube_core::feature::PUBLISH_ORDER`] on.
     #[serde(skip)]
     pub order: Option<PublishOrder>,
+    #[serde(skip)]
+    pub format: FrameFormat,
 }
 
 /// The place of a forwarded publish among those of its connection. If the leader cannot append it there, it responds
@@ -74,6 +81,31 @@ pub struct ForwardedResponse {
     pub result: Result<Answer, Error>,
     /// The complete path of the request.
     pub path: Vec<Vertex>,
+    #[serde(skip)]
+    pub format: FrameFormat,
+}
+
+/// How a request or response encodes its sections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum FrameFormat {
+    /// In the tag of the frame.
+    Tags,
+    #[default]
+    Sections,
+}
+
+impl FrameFormat {
+    pub fn of_level(level: u32) -> Self {
+        if level >= feature::SECTIONS { Self::Sections } else { Self::Tags }
+    }
+}
+
+/// Fields that were added to a request or an answer. New variants go to the end.
+#[derive(Serialize, Deserialize)]
+enum Section {
+    Order(PublishOrder),
+    Pull { isolation: Isolation, may_lag: bool },
+    Ends(IsolatedEnds),
 }
 
 impl Frame {
@@ -96,8 +128,6 @@ impl Frame {
     /// Appends the frame to a buffer.
     #[must_use]
     pub fn encode_to(&self, mut out: Vec<u8>) -> Vec<u8> {
-        let postcard =
-            |value: Result<Vec<u8>, postcard::Error>| value.expect("requests and responses can be encoded");
         // Reserving the final size avoids repeated copies.
         out.reserve(self.expected_bytes());
         match self {
@@ -106,24 +136,8 @@ impl Frame {
                 out.list(envelopes.iter(), |out, envelope| envelope.encode(out));
                 out
             }
-            Self::Request(request) => {
-                match (&request.order, &request.request) {
-                    (Some(order), _) => out = postcard(postcard::to_extend(&(6u8, order), out)),
-                    (None, Request::Pull(pull)) if pull.may_lag || pull.isolation != Isolation::Visible => {
-                        let tag: u8 = if pull.may_lag { 9 } else { 7 };
-                        out = postcard(postcard::to_extend(&(tag, pull.isolation), out));
-                    }
-                    _ => out.u8(2),
-                }
-                postcard(postcard::to_extend(request, out))
-            }
-            Self::Response(response) => {
-                match response.result.as_ref().ok().and_then(Answer::ends) {
-                    Some(ends) => out = postcard(postcard::to_extend(&(8u8, ends), out)),
-                    None => out.u8(3),
-                }
-                postcard(postcard::to_extend(response, out))
-            }
+            Self::Request(request) => append(request, self.append_sections(request.format, out)),
+            Self::Response(response) => append(response, self.append_sections(response.format, out)),
             Self::Cancel(id) => {
                 out.u8(4);
                 out.u64(*id);
@@ -147,8 +161,6 @@ impl Frame {
                 reader.finish()?;
                 Ok(Self::Raft(envelopes))
             }
-            2 => decode_all(&reader.rest()).map(Self::Request),
-            3 => decode_all(&reader.rest()).map(Self::Response),
             4 => {
                 let id = reader.u64("cancelled request")?;
                 reader.finish()?;
@@ -159,27 +171,81 @@ impl Frame {
                 reader.finish()?;
                 Ok(Self::Clock { wall_ms })
             }
-            6 => {
-                let (order, request) = decode_all(&reader.rest())?;
-                Ok(Self::Request(ForwardedRequest { order: Some(order), ..request }))
-            }
-            tag @ (7 | 9) => {
-                let (isolation, mut forwarded): (_, ForwardedRequest) = decode_all(&reader.rest())?;
-                if let Request::Pull(pull) = &mut forwarded.request {
-                    pull.isolation = isolation;
-                    pull.may_lag = tag == 9;
-                }
-                Ok(Self::Request(forwarded))
-            }
-            8 => {
-                let (found, mut response): (_, ForwardedResponse) = decode_all(&reader.rest())?;
-                if let Ok(Answer::Pulled { ends, .. }) = &mut response.result {
-                    *ends = Some(found);
-                }
-                Ok(Self::Response(response))
-            }
-            tag => Err(DecodeError::Unknown { what: "frame", value: tag.into() }),
+            tag => Self::decode_call(tag, &reader.rest()),
         }
+    }
+
+    fn sections(&self) -> Vec<Section> {
+        let mut sections = Vec::new();
+        if let Self::Request(ForwardedRequest { request, order, .. }) = self {
+            sections.extend(order.map(Section::Order));
+            if let Request::Pull(pull) = request
+                && (pull.may_lag || pull.isolation != Isolation::Visible)
+            {
+                sections.push(Section::Pull { isolation: pull.isolation, may_lag: pull.may_lag });
+            }
+        } else if let Self::Response(ForwardedResponse { result: Ok(answer), .. }) = self {
+            sections.extend(answer.ends().map(Section::Ends));
+        }
+        sections
+    }
+
+    fn with_section(mut self, section: Section) -> Result<Self, DecodeError> {
+        match (section, &mut self) {
+            (Section::Order(order), Self::Request(request)) => request.order = Some(order),
+            (
+                Section::Pull { isolation, may_lag },
+                Self::Request(ForwardedRequest { request: Request::Pull(pull), .. }),
+            ) => {
+                pull.isolation = isolation;
+                pull.may_lag = may_lag;
+            }
+            (
+                Section::Ends(found),
+                Self::Response(ForwardedResponse { result: Ok(Answer::Pulled { ends, .. }), .. }),
+            ) => *ends = Some(found),
+            _ => return Err(DecodeError::Invalid("section of a frame")),
+        }
+        Ok(self)
+    }
+
+    /// Appends the tag and the sections of a request or response.
+    fn append_sections(&self, format: FrameFormat, out: Vec<u8>) -> Vec<u8> {
+        let sections = self.sections();
+        let is_request = matches!(self, Self::Request(_));
+        if format == FrameFormat::Sections {
+            return append(&(if is_request { 10u8 } else { 11 }, sections), out);
+        }
+        match sections.first() {
+            Some(Section::Order(order)) => append(&(6u8, order), out),
+            Some(Section::Pull { isolation, may_lag }) => {
+                append(&(if *may_lag { 9u8 } else { 7 }, isolation), out)
+            }
+            Some(Section::Ends(ends)) => append(&(8u8, ends), out),
+            None => append(&if is_request { 2u8 } else { 3 }, out),
+        }
+    }
+
+    /// Decodes what follows the tag of a request or response.
+    fn decode_call(tag: u8, mut rest: &[u8]) -> Result<Self, DecodeError> {
+        let sections = match tag {
+            2 | 3 => Vec::new(),
+            6 => vec![Section::Order(take(&mut rest)?)],
+            7 | 9 => vec![Section::Pull { isolation: take(&mut rest)?, may_lag: tag == 9 }],
+            8 => vec![Section::Ends(take(&mut rest)?)],
+            // The count is one byte. A larger one could take far more memory than the frame.
+            10 | 11 if rest.first().is_some_and(|count| *count < 0x80) => take(&mut rest)?,
+            _ => return Err(DecodeError::Unknown { what: "frame", value: tag.into() }),
+        };
+        let format = if tag < 10 { FrameFormat::Tags } else { FrameFormat::Sections };
+        let frame = match tag {
+            3 | 8 | 11 => Self::Response(ForwardedResponse { format, ..take(&mut rest)? }),
+            _ => Self::Request(ForwardedRequest { format, ..take(&mut rest)? }),
+        };
+        if !rest.is_empty() {
+            return Err(DecodeError::Trailing(rest.len()));
+        }
+        sections.into_iter().try_fold(frame, Self::with_section)
     }
 }
 
@@ -190,12 +256,15 @@ pub fn max_raft_frame_bytes(envelopes: &[Envelope]) -> usize {
     tag_and_count + envelopes.iter().map(Envelope::encoded_bytes_at_most).sum::<usize>()
 }
 
-fn decode_all<'a, T: Deserialize<'a>>(bytes: &'a Bytes) -> Result<T, DecodeError> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(DecodeError::Trailing(rest.len())),
-        Err(_) => Err(DecodeError::Invalid("request or response")),
-    }
+fn append(value: &impl Serialize, out: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(value, out).expect("requests and responses can be encoded")
+}
+
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, DecodeError> {
+    let (value, rest) =
+        postcard::take_from_bytes(bytes).map_err(|_| DecodeError::Invalid("request or response"))?;
+    *bytes = rest;
+    Ok(value)
 }
 
 #[cfg(test)]
@@ -234,32 +303,79 @@ mod tests {
         ]
     }
 
+    #[test]
+    fn the_bytes_of_each_level_never_change() {
+        let pull = |number, order, format| {
+            let request = requests(number, Vec::new()).swap_remove(1);
+            Frame::Request(ForwardedRequest {
+                id: 1,
+                target: NodeId(2),
+                path: vec![Vertex(3)],
+                ttl: 4,
+                timeout_ms: 5,
+                request,
+                order,
+                format,
+            })
+        };
+        let pull_bytes =
+            |n| [&[1, 2, 1, 3, 4, 5, 5, 6][..], b"quakes", &[n, n, 3, 3, n, 7, 9, 11, 1, n, 1]].concat();
+        let pulled = |ends, format| {
+            let answer =
+                Answer::Pulled { from: 4, batches: Vec::new(), high_watermark: 5, log_start: 3, ends };
+            Frame::Response(ForwardedResponse { id: 1, result: Ok(answer), path: Vec::new(), format })
+        };
+        let check = |frame: Frame, head: &[u8], body: &[u8]| {
+            assert_eq!(frame.encode(), [head, body].concat());
+            assert_eq!(Frame::decode([head, body].concat().into()), Ok(frame));
+        };
+        let order =
+            Some(PublishOrder { sender: 7, number: 8, after: None, term: 9, may_begin_anywhere: true });
+        let ends = Some(IsolatedEnds { committed: 6, uncommitted: 7 });
+        let answer = [1, 0, 2, 4, 0, 5, 3, 0];
+        let [old, new] = [3, 4].map(FrameFormat::of_level);
+        check(pull(2, None, old), &[2], &pull_bytes(2));
+        check(pull(2, order, old), &[6, 7, 8, 0, 9, 1], &pull_bytes(2));
+        check(pull(3, None, old), &[7, 1], &pull_bytes(3));
+        check(pull(1, None, old), &[9, 1], &pull_bytes(1));
+        check(pulled(None, old), &[3], &answer);
+        check(pulled(ends, old), &[8, 6, 7], &answer);
+        check(pull(2, None, new), &[10, 0], &pull_bytes(2));
+        check(pull(1, order, new), &[10, 2, 0, 7, 8, 0, 9, 1, 1, 1, 1], &pull_bytes(1));
+        check(pulled(None, new), &[11, 0], &answer);
+        check(pulled(ends, new), &[11, 1, 2, 6, 7], &answer);
+        for unknown_or_misplaced in [[11, 1, 99, 0, 0], [11, 1, 1, 1, 1]] {
+            assert!(Frame::decode([&unknown_or_misplaced[..], &answer].concat().into()).is_err());
+        }
+    }
+
     proptest! {
         #[test]
-        fn frames_round_trip(id: u64, number: u64, batch: Vec<u8>, hops in prop::collection::vec(0u16..64, 0..6)) {
+        fn frames_round_trip(level in 3u32..=4, id: u64, number: u64, batch: Vec<u8>, hops in prop::collection::vec(0u16..64, 0..6)) {
+            let format = FrameFormat::of_level(level);
             let path: Vec<Vertex> = hops.into_iter().map(Vertex).collect();
             for request in requests(number, batch.clone()) {
                 let order = PublishOrder { sender: id, number, after: Some(id), term: 3, may_begin_anywhere: true };
-                let order = Some(order).filter(|_| number % 2 == 0);
-                let request = ForwardedRequest { id, target: NodeId(number), path: path.clone(), ttl: 9, timeout_ms: 5, request, order };
+                let order = Some(order).filter(|_| number % 2 == 0 || level == 4);
+                let request = ForwardedRequest { id, target: NodeId(number), path: path.clone(), ttl: 9, timeout_ms: 5, request, order, format };
                 let frame = Frame::Request(request);
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }
             for frame in [Frame::Cancel(id), Frame::Clock { wall_ms: number }] {
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }
-            let ends = Some(crate::transaction::IsolatedEnds { committed: id, uncommitted: number });
+            let ends = Some(IsolatedEnds { committed: id, uncommitted: number });
             let pulled = Answer::Pulled { from: 1, batches: Vec::new(), high_watermark: 2, log_start: 0, ends };
             for result in [Ok(pulled), Ok(Answer::NodeGroups(Vec::new())), Err(Error::SequenceGap { expected: number })] {
-                let frame = Frame::Response(ForwardedResponse { id, result, path: path.clone() });
+                let frame = Frame::Response(ForwardedResponse { id, result, path: path.clone(), format });
                 prop_assert_eq!(Frame::decode(frame.encode().into()).unwrap(), frame);
             }
         }
 
         #[test]
-        fn corrupt_bytes_never_panic(number: u64, which in 0usize..4, at: prop::sample::Index, to: u8, cut: prop::sample::Index, random: Vec<u8>) {
+        fn corrupt_bytes_never_panic(level in 3u32..=4, number: u64, which in 0usize..4, at: prop::sample::Index, to: u8, cut: prop::sample::Index, random: Vec<u8>) {
             let request = requests(number, random.clone()).swap_remove(which);
-            let request = ForwardedRequest { id: 1, target: NodeId(1), path: vec![Vertex(1)], ttl: 9, timeout_ms: 5, request, order: None };
+            let request = ForwardedRequest { id: 1, target: NodeId(1), path: vec![Vertex(1)], ttl: 9, timeout_ms: 5, request, order: None, format: FrameFormat::of_level(level) };
             let mut bytes = Frame::Request(request).encode();
             let at = at.index(bytes.len());
             bytes[at] = to;

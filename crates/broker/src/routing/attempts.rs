@@ -1,6 +1,5 @@
-//! Keeps requests for coordinators away from peers that are paused, were paused, or are too old.
+//! Keeps requests for coordinators away from peers that are paused or were paused.
 
-use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 
 use super::Router;
@@ -64,12 +63,6 @@ impl Router {
         cx.actions.push(Action::Send { to: silent, frame: Frame::Cancel(id) });
         cx.park(id);
     }
-}
-
-/// Whether a request would be sent to a peer that cannot decode it.
-pub(crate) fn is_too_new_for(cx: &Context<'_>, request: &Request, via: NodeId) -> bool {
-    let level = cx.env.links.get(&via).copied().unwrap_or_default().max(cx.env.meta.feature_level);
-    matches!(request, Request::Coordinate { .. }) && level < feature::KAFKA_COORDINATOR
 }
 
 /// Limits the time that a forwarded request waits for a coordinator, or for the name of one.

@@ -1,4 +1,7 @@
 //! Encoding of the complete metadata, for snapshots and for joining peers.
+//!
+//! Format 6 ends with a list of sections, each with a tag and a length. A new field becomes a row of [`SECTIONS`].
+//! Format 5 has only the contents of the first two, up to the last one that is used.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,19 +13,44 @@ use super::{BalancingState, Loss, Member, Meta, Placement, Replica, SnapshotMap,
 use crate::access::Access;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
+use crate::feature;
 use crate::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, TopicId, Vertex};
 use crate::placement::NodeStatus;
 use crate::tree::CollectTree as _;
 
 /// Version of the format.
 const FORMAT: u8 = 5;
+/// Written from [`feature::SECTIONS`] on, if there is a section.
+const SECTIONS_FORMAT: u8 = 6;
+
+/// A part of the metadata that is left out while it has its default value.
+struct Section {
+    is_used: fn(&Meta) -> bool,
+    write: fn(&Meta, &mut Vec<u8>),
+    read: fn(&mut Meta, &mut Reader) -> Result<(), DecodeError>,
+}
+
+/// The index is the tag, so new sections go to the end.
+const SECTIONS: &[Section] = &[
+    Section {
+        is_used: |meta| !meta.annotations.is_empty(),
+        write: Meta::write_all_annotations,
+        read: Meta::read_all_annotations,
+    },
+    Section {
+        is_used: |meta| meta.balancing != BalancingState::default(),
+        write: |meta, out| meta.balancing.write(out),
+        read: |meta, reader| BalancingState::read(reader).map(|state| meta.balancing = state),
+    },
+];
 
 impl Meta {
     /// Encodes the metadata: the format version, then the fields in order.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::new();
-        out.u8(FORMAT);
+        let used: Vec<_> = (0u8..).zip(SECTIONS).filter(|(_, section)| (section.is_used)(self)).collect();
+        let has_tags = self.feature_level >= feature::SECTIONS && !used.is_empty();
+        let mut out = vec![if has_tags { SECTIONS_FORMAT } else { FORMAT }];
         out.u128(self.cluster.0);
         out.u16(self.slots);
         out.u8(self.replication);
@@ -56,13 +84,15 @@ impl Meta {
         } else {
             self.access.write(&mut out);
         }
-        // What is empty at the end is left out, so that a snapshot keeps the format of the lowest possible feature level.
-        let has_balancing = self.balancing != BalancingState::default();
-        if has_balancing || !self.annotations.is_empty() {
-            self.write_all_annotations(&mut out);
-        }
-        if has_balancing {
-            self.balancing.write(&mut out);
+        if has_tags {
+            out.list(used.into_iter(), |out, (tag, section)| {
+                let mut content = Vec::new();
+                (section.write)(self, &mut content);
+                out.u8(tag);
+                out.bytes(&content);
+            });
+        } else if let Some((last, _)) = used.last() {
+            SECTIONS[..=usize::from(*last)].iter().for_each(|section| (section.write)(self, &mut out));
         }
         out.into()
     }
@@ -73,9 +103,9 @@ impl Meta {
     /// If the bytes are invalid or have another format version.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        match reader.u8("metadata format")? {
-            FORMAT => {}
-            other => return Err(DecodeError::Unknown { what: "metadata format", value: other.into() }),
+        let format = reader.u8("metadata format")?;
+        if !matches!(format, FORMAT | SECTIONS_FORMAT) {
+            return Err(DecodeError::Unknown { what: "metadata format", value: format.into() });
         }
         let mut meta = Self {
             cluster: ClusterId(reader.u128("cluster")?),
@@ -112,14 +142,28 @@ impl Meta {
         meta.deleted = reader.list("deleted topics", |reader| reader.u128("topic").map(TopicId))?.into();
         meta.read_member_changes(&mut reader)?;
         meta.access = Arc::new(Access::read(&mut reader)?);
-        if reader.remaining() > 0 {
-            meta.read_all_annotations(&mut reader)?;
-        }
-        if reader.remaining() > 0 {
-            meta.balancing = BalancingState::read(&mut reader)?;
+        if format == SECTIONS_FORMAT {
+            reader.list("sections", |reader| meta.read_section(reader))?;
+        } else {
+            for section in SECTIONS {
+                if reader.remaining() > 0 {
+                    (section.read)(&mut meta, &mut reader)?;
+                }
+            }
         }
         reader.finish()?;
         Ok(meta)
+    }
+
+    fn read_section(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        let tag = reader.u8("section")?;
+        let mut content = Reader::new(reader.bytes("section")?);
+        match SECTIONS.get(usize::from(tag)) {
+            Some(section) => (section.read)(self, &mut content).and_then(|()| content.finish()),
+            // A peer refuses to start at such a level, and says that its version is too old.
+            None if self.feature_level > feature::NEWEST => Ok(()),
+            None => Err(DecodeError::Unknown { what: "section", value: tag.into() }),
+        }
     }
 
     fn read_member_changes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
@@ -254,6 +298,36 @@ mod tests {
         match outcome {
             Ok(Effect::Topic(topic)) => topic.id,
             other => panic!("not a topic: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_the_sections_never_change() {
+        let balancing = "01 0000000000000000 00000000";
+        let annotations = "01000000 07000000000000000000000000000000 01000000 0100000061 0100000062";
+        for (level, is_annotated, format, tail) in [
+            (3, false, 5, format!("00000000 {balancing}")),
+            (3, true, 5, format!("{annotations} {balancing}")),
+            (4, false, 6, format!("01000000 01 0d000000 {balancing}")),
+            (4, true, 6, format!("02000000 00 22000000 {annotations} 01 0d000000 {balancing}")),
+            (feature::NEWEST + 1, false, 6, format!("01000000 01 0d000000 {balancing}")),
+        ] {
+            let mut meta = genesis(ClusterId(1), vec![founder(0)], 4, 1).unwrap();
+            meta.feature_level = level;
+            let plain = meta.encode();
+            meta.balancing.is_off = true;
+            if is_annotated {
+                meta.annotate(TopicId(7), [("a".to_owned(), "b".to_owned())].into());
+            }
+            let mut bytes = meta.encode().to_vec();
+            assert_eq!((plain[0], bytes[0], &bytes[1..plain.len()]), (5, format, &plain[1..]));
+            let hex: Vec<_> = bytes[plain.len()..].iter().map(|byte| format!("{byte:02x}")).collect();
+            assert_eq!(hex.concat(), tail.replace(' ', ""));
+            assert_eq!(Meta::decode(bytes.clone().into()), Ok(meta));
+            if format == 6 {
+                bytes[plain.len() + 4] = 99;
+                assert_eq!(Meta::decode(bytes.into()).is_ok(), level > feature::NEWEST, "an unknown tag");
+            }
         }
     }
 

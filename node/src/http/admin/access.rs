@@ -2,7 +2,6 @@
 
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::{Problem, json};
-use hcube_broker::{Answer, Request};
 use hcube_core::access::AccessChange;
 use hcube_core::topic::Name;
 use http::StatusCode;
@@ -10,7 +9,6 @@ use http::StatusCode;
 use super::members::AdminService;
 use crate::http::body::Response;
 use crate::http::response;
-use crate::service::error::unexpected_answer;
 
 impl AdminService<'_> {
     /// `GET /v1/access`
@@ -47,12 +45,8 @@ impl AdminService<'_> {
     }
 
     async fn change_access(&self, change: AccessChange) -> Result<Response, Problem> {
-        match self.broker.request(Request::ChangeAccess(change)).await?.answer {
-            Answer::Access { version } => {
-                self.broker.wait_applied(|meta| meta.access.version >= version).await;
-                Ok(self.access_rules())
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let version = self.broker.request(change).await?.answer.version;
+        self.broker.wait_applied(|meta| meta.access.version >= version).await;
+        Ok(self.access_rules())
     }
 }

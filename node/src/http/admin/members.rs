@@ -5,8 +5,7 @@ use hcube_api::admin::{
 };
 use hcube_api::load::SetBalancing;
 use hcube_api::{Code, Problem, json};
-use hcube_broker::{Answer, Request};
-use hcube_core::feature;
+use hcube_broker::request::ChangeMember;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::meta::{Change, Changed, Member};
 use hcube_core::topic::Name;
@@ -15,7 +14,7 @@ use http::StatusCode;
 use crate::http::body::Response;
 use crate::http::{load, response};
 use crate::service::broker::BrokerClient;
-use crate::service::error::{unexpected_answer, unknown_topic};
+use crate::service::error::unknown_topic;
 use crate::service::member_status::MemberStates;
 use crate::service::plan_cache::PlanCache;
 
@@ -77,13 +76,9 @@ impl AdminService<'_> {
     /// `DELETE /v1/members/{node_id}`
     pub async fn remove(&self, node: NodeId, query: Option<&str>) -> Result<Response, Problem> {
         self.check_cluster(cluster_query(query)?)?;
-        match self.change(Change::RemoveMember { node }).await? {
-            Changed::Removed(node_id) => {
-                self.broker.wait_applied(|meta| !meta.members.contains_key(&node)).await;
-                Ok(response::json(StatusCode::OK, &Removed { removed: true, node_id }))
-            }
-            other => Err(unexpected_answer(&Answer::Changed(other))),
-        }
+        self.change(Change::RemoveMember { node }).await?;
+        self.broker.wait_applied(|meta| !meta.members.contains_key(&node)).await;
+        Ok(response::json(StatusCode::OK, &Removed { removed: true, node_id: node }))
     }
 
     /// `PATCH /v1/cluster`
@@ -121,7 +116,6 @@ impl AdminService<'_> {
     pub async fn set_balancing(&self, body: &[u8]) -> Result<Response, Problem> {
         let SetBalancing { cluster_id, enabled } = json::from_slice(body)?;
         self.check_cluster(cluster_id)?;
-        self.broker.require_level(feature::BALANCING)?;
         self.change(Change::SetBalancing { is_on: enabled }).await?;
         self.broker.wait_applied(|meta| meta.balancing.is_off != enabled).await;
         Ok(self.balancing())
@@ -157,17 +151,11 @@ impl AdminService<'_> {
     }
 
     pub(super) async fn change(&self, change: Change) -> Result<Changed, Problem> {
-        match self.broker.request(Request::Change(change)).await?.answer {
-            Answer::Changed(changed) => Ok(changed),
-            other => Err(unexpected_answer(&other)),
-        }
+        Ok(self.broker.request(change).await?.answer)
     }
 
     async fn change_member(&self, change: Change) -> Result<Member, Problem> {
-        match self.change(change).await? {
-            Changed::Member(member) => Ok(member),
-            other => Err(unexpected_answer(&Answer::Changed(other))),
-        }
+        Ok(self.broker.request(ChangeMember(change)).await?.answer)
     }
 
     /// Starts or cancels a drain, and waits until this peer has applied the change.

@@ -23,6 +23,7 @@ fn publish() -> Frame {
         timeout_ms: 10_000,
         request: Request::Publish { topic, partition: 3, batch },
         order: None,
+        format: Default::default(),
     })
 }
 

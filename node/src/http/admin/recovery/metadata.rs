@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use hcube_api::admin::{Recovered, UnsafeRecover};
 use hcube_api::cluster::DataLoss;
 use hcube_api::{Code, Problem};
+use hcube_broker::recovered_in_epoch;
 use hcube_broker::recovery::{MetadataStatus, MetadataStatuses, RecoveryError, choose_survivor};
-use hcube_broker::{Answer, Request, recovered_in_epoch};
+use hcube_broker::request::ask;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{Changed, Meta};
+use hcube_core::meta::Meta;
 use hcube_core::tree::CollectTree as _;
 use http::StatusCode;
 
 use crate::http::admin::members::AdminService;
 use crate::http::body::Response;
 use crate::http::response;
-use crate::service::error::unexpected_answer;
 
 impl AdminService<'_> {
     /// `POST /v1/unsafe-recover` with `metadata`.
@@ -50,14 +50,10 @@ impl AdminService<'_> {
             survivor = %best, ?last, lost = ?request.lost,
             "unsafe recovery: the metadata continues without its majority"
         );
-        let request = Request::ForceMetadata { node: best, lost: request.lost, last };
-        match self.broker.request(request).await?.answer {
-            Answer::Changed(Changed::MetadataRecovered { epoch }) => {
-                self.broker.wait_applied(|meta| meta.epoch >= epoch).await;
-                self.recovered_response(Some(DataLoss { slot: None, epoch, survivor: Some(best) })).await
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let request = ask::ForceMetadata { node: best, lost: request.lost, last };
+        let epoch = self.broker.request(request).await?.answer.epoch;
+        self.broker.wait_applied(|meta| meta.epoch >= epoch).await;
+        self.recovered_response(Some(DataLoss { slot: None, epoch, survivor: Some(best) })).await
     }
 
     /// Whether the metadata was already recovered without these nodes, and has a leader.
@@ -69,8 +65,7 @@ impl AdminService<'_> {
     /// Collects the state of the metadata from all surviving peers.
     async fn metadata_statuses(&self, meta: &Meta, lost: &BTreeSet<NodeId>) -> MetadataStatuses {
         let survivors = meta.present().map(|member| member.node).filter(|node| !lost.contains(node));
-        let status = |answer| if let Answer::MetadataStatus(status) = answer { Some(status) } else { None };
-        self.broker.request_each(survivors.collect(), |node| Request::MetadataStatus { node }, status).await
+        self.broker.request_each(survivors.collect(), |node| ask::MetadataStatus { node }).await
     }
 
     async fn recovered_response(&self, loss: Option<DataLoss>) -> Result<Response, Problem> {
