@@ -229,7 +229,8 @@ fn public_type(line: &str) -> Option<&str> {
         None => declaration.strip_prefix(' ')?,
     };
     let (kind, rest) = declaration.split_once(' ')?;
-    let name = rest.split(|c: char| !c.is_alphanumeric()).next()?;
+    // The `$name` of a macro is none.
+    let name = rest.split(|c: char| !c.is_alphanumeric()).next().filter(|name| !name.is_empty())?;
     ["struct", "enum", "trait", "type", "union"].contains(&kind).then_some(name)
 }
 
