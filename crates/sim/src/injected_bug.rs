@@ -80,6 +80,7 @@ impl InjectedBug {
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten
                     | F::CommitDuringPause
+                    | F::ReplacedOffsetsCommitted
             )
         )
     }

@@ -42,9 +42,13 @@ pub(super) async fn publish_parsed(
     let body = context.read(body, limits.body_bytes(request.format), too_large).await?;
     let bytes = body.bytes;
     let work = match request.format {
-        PublishFormat::Ndjson => {
-            Some(context.service.work_memory.reserve_for_work(PARSED_RATIO * bytes.len()).await?)
-        }
+        PublishFormat::Ndjson => Some(
+            context
+                .service
+                .work_memory
+                .reserve_for_work(context.broker.caller.tenant(), PARSED_RATIO * bytes.len())
+                .await?,
+        ),
         PublishFormat::Single | PublishFormat::Batch => None,
     };
     context.connection.limits.rates.admit_publish(&context.broker, bytes.len())?;

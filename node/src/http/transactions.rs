@@ -45,7 +45,11 @@ pub(super) async fn publish(context: &RequestContext<'_>, body: RequestBody) -> 
     let body =
         context.read(body, config.publish.body_bytes(PublishFormat::Ndjson), Code::BatchTooLarge).await?;
     let bytes = body.bytes;
-    let work = context.service.work_memory.reserve_for_work(PARSED_RATIO * bytes.len()).await?;
+    let work = context
+        .service
+        .work_memory
+        .reserve_for_work(context.broker.caller.tenant(), PARSED_RATIO * bytes.len())
+        .await?;
     context.connection.limits.rates.admit_publish(broker, bytes.len())?;
     // Each topic has a limit of its own.
     let (limits, parser) =

@@ -100,15 +100,19 @@ impl MemoryBudget {
     }
 
     /// Reserves memory for work that does not depend on a client's speed. Waits for a moment until other work is done. Large work
-    /// gets the whole budget.
+    /// gets most of the budget.
     ///
     /// # Errors
-    /// `overloaded`.
-    pub async fn reserve_for_work(&self, bytes: usize) -> Result<Reservation, Problem> {
+    /// Those of [`Reservation::grow`].
+    pub async fn reserve_for_work(
+        &self,
+        tenant: Option<&Arc<str>>,
+        bytes: usize,
+    ) -> Result<Reservation, Problem> {
         let end = Instant::now() + WORK_WAIT;
         loop {
-            let mut reservation = self.reserve(&Arc::default());
-            match reservation.grow(bytes.min(self.bytes_max)) {
+            let mut reservation = self.reserve_for_tenant(tenant);
+            match reservation.grow_for_messages(bytes) {
                 Ok(()) => return Ok(reservation),
                 Err(problem) if Instant::now() >= end => return Err(problem),
                 Err(_) => sleep(WORK_WAIT / 50).await,
@@ -335,9 +339,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn work_waits_for_other_work() {
         let budget = MemoryBudget::for_requests(MAX);
-        let large = budget.reserve_for_work(5 * MAX).await.unwrap();
-        assert_eq!(budget.reserve_for_work(1).await.unwrap_err().code, Code::Overloaded);
-        let waiting = tokio::spawn(async move { budget.reserve_for_work(MAX / 2).await.map(drop) });
+        let large = budget.reserve_for_work(None, 5 * MAX).await.unwrap();
+        assert_eq!(budget.reserve_for_work(None, MAX / 2).await.unwrap_err().code, Code::Overloaded);
+        let waiting = tokio::spawn(async move { budget.reserve_for_work(None, MAX / 2).await.map(drop) });
         advance(WORK_WAIT / 2).await;
         drop(large);
         waiting.await.unwrap().unwrap();

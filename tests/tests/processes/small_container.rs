@@ -6,6 +6,9 @@
     reason = "a test; clippy only excuses functions marked as such"
 )]
 
+mod kafka_requests;
+mod large_responses;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use hcube_broker::held::ChangedOffsets;
 use hcube_broker::request::{TopicRef, TransactionalPublish};
 use hcube_broker::transaction::{
     EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
@@ -193,7 +194,12 @@ impl SimTransactor {
     ) -> Request {
         let is_held = partition == HELD_PARTITION;
         let batch = if is_held {
-            Batch::build(BatchProducer::default(), records).expect("small batches are valid")
+            // All transactions also commit the same offset of one group.
+            let mut offset = Record { key: Some("group".into()), ..records[0].clone() };
+            ChangedOffsets { partitions: [(context.topic.id, 0)].into(), ..ChangedOffsets::default() }
+                .write(&mut offset);
+            Batch::build(BatchProducer::default(), records.iter().chain([&offset]))
+                .expect("small batches are valid")
         } else {
             let sequence = self.sequences.get(&partition).copied().unwrap_or_default();
             let writer = BatchProducer {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use hcube_broker::held::ChangedOffsets;
 use hcube_broker::slot::{PartitionEnds, SlotStateMachine};
 use hcube_broker::transaction::{ProducerEpoch, Serial};
 use hcube_core::record::Record;
@@ -102,6 +103,9 @@ impl Ledger {
 
     /// Checks all records of the partition whose records were held.
     pub fn check_held(&self, records: &Records) {
+        let held: Vec<_> =
+            records.iter().filter_map(|(_, record)| Some(ChangedOffsets::of(record)?.held_index)).collect();
+        check!("the later offset wins", held.is_sorted_by(|a, b| a < b), "offsets were held at {held:?}");
         let found: BTreeSet<usize> = records.iter().map(|(_, record)| number_of(record)).collect();
         let is_lost = |(number, one): &(usize, &Attempted)| {
             one.has_held && self.is_committed(one) && !found.contains(number)

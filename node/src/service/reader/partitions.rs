@@ -127,7 +127,6 @@ async fn read_available(
             Ok::<_, Problem>(chunk)
         }
     });
-    let reads: Vec<_> = reads.collect();
     let concurrency = read_concurrency(&reader.broker.handle.meta().typed_settings(reader.topic.id));
     let results: Vec<_> = stream::iter(reads).buffered(concurrency).collect().await;
     let mut chunks = results.into_iter().collect::<Result<Vec<_>, _>>()?;

@@ -258,6 +258,56 @@ async fn offsets_are_unstable_until_their_transaction_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_later_request_at_another_peer_wins_over_held_offsets() {
+    let cube = TestHypercube::new(3).await;
+    cube.create("t", 1).await;
+    let mut first = Transactor::start(connect(&cube, 1).await).await.unwrap();
+    let mut second = Transactor::named(connect(&cube, 2).await, "second").await.unwrap();
+    for (is_reversed, later) in [(false, 20), (true, 5)] {
+        assert_eq!(
+            [first.commit_offset(10, -1).await, second.commit_offset(later, -1).await],
+            [ErrorCode::None; 2]
+        );
+        for producer in if is_reversed { [&mut second, &mut first] } else { [&mut first, &mut second] } {
+            assert_eq!(producer.end(true).await, ErrorCode::None);
+        }
+        assert_eq!(first.offset(true).await, (later, ErrorCode::None));
+    }
+    assert_eq!(first.commit_offset(10, -1).await, ErrorCode::None);
+    super::kafka::commit(&cube, "t", "g", 50).await;
+    assert_eq!(first.end(true).await, ErrorCode::None);
+    assert_eq!(first.offset(true).await, (50, ErrorCode::None));
+    assert_eq!(first.commit_offset(10, -1).await, ErrorCode::None);
+    assert_eq!(send(cube.request(0, Method::DELETE, "/v1/topics/t/kafka-groups/g")).await.status, 204);
+    assert_eq!(first.end(true).await, ErrorCode::None);
+    assert_eq!(first.offset(true).await, (-1, ErrorCode::None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_cannot_continue_in_a_topic_that_was_created_again() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    let mut producer = Transactor::start(connect(&cube, 0).await).await.unwrap();
+    assert_eq!(producer.write("t", "old").await, ErrorCode::None);
+    assert_eq!(send(cube.request(0, Method::DELETE, "/v1/topics/t")).await.status, 204);
+    cube.create("t", 1).await;
+    assert_eq!(producer.write_at("t", "new", 1).await, ErrorCode::OutOfOrderSequenceNumber);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_atomic_publish_appends_nothing() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    cube.create("u", 1).await;
+    let settings = json!({ "settings": { "cleanup.policy": "compact" } }).to_string();
+    assert_eq!(send(cube.request(0, Method::PATCH, "/v1/topics/u").body(settings)).await.status, 200);
+    let body = format!("{}\n{}", json!({ "value": 1 }), json!({ "topic": "u", "value": "without a key" }));
+    assert_eq!(send(cube.post(0, "/v1/publish?topic=t").body(body)).await.code(), "invalid-argument");
+    assert_eq!(send(cube.post(0, "/v1/topics/t/messages").body("plain")).await.status, 200);
+    assert_eq!(fetch(&mut connect(&cube, 0).await, 0).await, (vec![0], 1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_atomic_publish_stores_all_once_or_nothing() {
     let cube = TestHypercube::new(3).await;
     cube.create("a", 1).await;
