@@ -99,6 +99,7 @@ class Surface:
                     yield f"{path} is const"
             case "struct" | "variant":
                 shape = inner["kind"]
+                fields: Any
                 [(form, fields)] = shape.items() if isinstance(shape, dict) else [("unit", [])]
                 has_private = fields["has_stripped_fields"] if isinstance(fields, dict) else None in fields
                 children = members(crate, fields["fields"] if isinstance(fields, dict) else fields)
