@@ -58,18 +58,7 @@ async fn serve(
     format: PullFormat,
     has_times: bool,
 ) -> Result<Response, Problem> {
-    let times = if has_times {
-        Times::Producer {
-            has_append_times: context.broker.handle.meta().typed_settings(topic.id).has_append_times,
-            has_header_order: context
-                .parts
-                .headers
-                .get(headers::HEADER_ORDER)
-                .is_some_and(|value| value == "true"),
-        }
-    } else {
-        Times::Leader
-    };
+    let times = if has_times { producer_times(context, topic) } else { Times::Leader };
     let partitions = query.partitions(topic.partitions)?;
     let start = query.start(format);
     if let Start::Cursor(cursor) = &start {
@@ -84,8 +73,6 @@ async fn serve(
     }
     let replica = query.replica.as_ref().map(|label| node_at(&context.broker, label)).transpose()?;
     let reader = TopicReader {
-        broker: context.broker.clone(),
-        topic: Arc::clone(topic),
         replica,
         // Only the leader is sure to have committed every acknowledged offset.
         leader: query.min_offset.is_some() && replica.is_none(),
@@ -97,6 +84,7 @@ async fn serve(
         },
         isolation: isolation(context, format)?,
         may_lag: zone::is_named(context, zone) && replica.is_none(),
+        ..TopicReader::new(&context.broker, topic)
     };
     if format.is_subscription() {
         return subscribe::subscribe(context, reader, partitions, &start, (format, times), None).await;
@@ -131,6 +119,14 @@ async fn serve(
         response::declare_holes(&mut response);
     }
     Ok(response)
+}
+
+fn producer_times(context: &RequestContext<'_>, topic: &Topic) -> Times {
+    let order = context.parts.headers.get(headers::HEADER_ORDER);
+    Times::Producer {
+        has_append_times: context.broker.handle.meta().typed_settings(topic.id).has_append_times,
+        has_header_order: order.is_some_and(|value| value == "true"),
+    }
 }
 
 fn isolation(context: &RequestContext<'_>, format: PullFormat) -> Result<Isolation, Problem> {

@@ -111,15 +111,8 @@ async fn plan<'c>(
                 }
             });
         }
-        topics.push(TopicReader {
-            broker: context.broker.clone(),
-            topic,
-            replica: None,
-            leader: false,
-            may_lag: replicas.may_lag(),
-            skips_deleted: false,
-            isolation,
-        });
+        let may_lag = replicas.may_lag();
+        topics.push(TopicReader { may_lag, isolation, ..TopicReader::new(&context.broker, &topic) });
     }
     replicas.pause().await;
     let waits = request.min_bytes > 0 && !positions.is_empty() && positions.len() == count;

@@ -28,7 +28,6 @@ use crate::service::topic_settings::is_exempt_from_compact_rules;
 
 /// Partitions that are looked up at the same time.
 const CONCURRENCY: usize = 32;
-const OFFSETS_ONLY: ReadLimits = ReadLimits { records: 0, bytes: 1, wait_ms: 0 };
 
 /// Positions that have a negative number instead of a time.
 const LATEST: i64 = -1;
@@ -81,19 +80,10 @@ async fn find(
         return Err(KafkaError::exactly(ErrorCode::UnsupportedVersion, detail));
     }
     let partition = partition_number(wanted.partition_index)?;
-    let lookup = |topic| async move {
-        let (broker, replica) = (context.broker.clone(), None);
-        let reader = TopicReader {
-            broker,
-            topic,
-            replica,
-            leader: true,
-            skips_deleted: true,
-            isolation,
-            may_lag: false,
-        };
+    let lookup = |topic: Arc<Topic>| async move {
+        let reader = TopicReader { isolation, ..TopicReader::at_leader(&context.broker, &topic) };
         let offset = async |from| {
-            let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
+            let chunk = reader.read_stored(partition, from, ReadLimits::OFFSETS).await?;
             Ok((chunk.from.cast_signed(), -1))
         };
         let target = match wanted.timestamp {
@@ -151,17 +141,9 @@ async fn delete_before(
             let detail = format!("topic {name} has cleanup.policy=compact; add delete to it first");
             return Ok(Err(KafkaError::exactly(ErrorCode::PolicyViolation, detail)));
         }
-        let broker = context.broker.clone();
-        let reader = TopicReader {
-            broker,
-            topic: Arc::clone(&topic),
-            replica: None,
-            leader: true,
-            skips_deleted: true,
-            isolation: transactions::isolation(&context.broker, 0),
-            may_lag: false,
-        };
-        let chunk = reader.read_stored(partition, from, OFFSETS_ONLY).await?;
+        let isolation = transactions::isolation(&context.broker, 0);
+        let reader = TopicReader { isolation, ..TopicReader::at_leader(&context.broker, &topic) };
+        let chunk = reader.read_stored(partition, from, ReadLimits::OFFSETS).await?;
         let before = chunk.from;
         if before > chunk.log_start {
             let request = BrokerRequest::DeleteRecords { topic: topic_ref(&topic), partition, before };

@@ -99,9 +99,9 @@ fn get_or_encode(
 pub(crate) struct Feeds {
     by_source: Mutex<BTreeMap<FeedSource, Weak<Feed>>>,
     /// Permits for the long polls of feeds.
-    pub waits: Arc<Semaphore>,
+    pub waits: Semaphore,
     /// Permits for other reads, by feeds and by subscriptions that are catching up.
-    pub reads: Arc<Semaphore>,
+    pub reads: Semaphore,
     retained_bytes_max: usize,
 }
 
@@ -142,12 +142,11 @@ impl Feeds {
     /// bytes. It limits the reads in progress, and the chunks that each feed retains.
     pub fn new(waits_max: usize, memory: usize) -> Self {
         let reads_max = waits_max.div_ceil(2).min(memory / READ_BYTES).max(1);
-        let (waits, reads) = (Semaphore::new(waits_max), Semaphore::new(reads_max));
         let retained_bytes_max = RETAINED_BYTES.min(memory / FEEDS);
         Self {
             by_source: Mutex::default(),
-            waits: Arc::new(waits),
-            reads: Arc::new(reads),
+            waits: Semaphore::new(waits_max),
+            reads: Semaphore::new(reads_max),
             retained_bytes_max,
         }
     }
@@ -256,15 +255,7 @@ mod tests {
     use super::*;
 
     fn chunk(from: u64) -> TopicChunk {
-        TopicChunk {
-            partition: 0,
-            from,
-            batches: Vec::new(),
-            high_watermark: 0,
-            ends: None,
-            log_start: 0,
-            path: Vec::new(),
-        }
+        TopicChunk { from, ..TopicChunk::default() }
     }
 
     /// Joins the feed, and returns whether that started it. `None` if the offset is behind the feed.

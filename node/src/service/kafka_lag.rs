@@ -28,8 +28,6 @@ use super::phase::closed;
 use super::reader::partitions::{CONCURRENCY, End, resolve_offsets};
 use super::reader::{ReadLimits, TopicReader};
 
-/// Reads only the position and the time of a record.
-const ONE_RECORD: ReadLimits = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
 /// How often the metrics are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(15);
 /// With many groups, the pause between two updates is this many times longer than an update.
@@ -144,10 +142,10 @@ async fn lag_at(
     position: Option<u64>,
 ) -> Result<KafkaGroupPartition, Problem> {
     let from = position.map_or(StartPosition::Latest, StartPosition::Offset);
-    let mut chunk = match reader.read_stored(partition, from, ONE_RECORD).await {
+    let mut chunk = match reader.read_stored(partition, from, ReadLimits::ONE).await {
         // Clients may commit offsets that do not exist yet.
         Err(problem) if problem.code == Code::OffsetOutOfRange => {
-            reader.read_stored(partition, StartPosition::Latest, ONE_RECORD).await?
+            reader.read_stored(partition, StartPosition::Latest, ReadLimits::ONE).await?
         }
         chunk => chunk?,
     };
@@ -162,7 +160,7 @@ async fn lag_at(
     }
     if messages > 0 && position.is_some() && chunk.batches.is_empty() && chunk.ends.is_some() {
         let behind = TopicReader { isolation: Isolation::Unaborted, ..reader.clone() };
-        chunk = behind.read_stored(partition, StartPosition::Offset(from), ONE_RECORD).await?;
+        chunk = behind.read_stored(partition, StartPosition::Offset(from), ReadLimits::ONE).await?;
     }
     if position.is_some() {
         lag.lag = Some(messages);
@@ -280,7 +278,7 @@ impl GroupInTopic {
             let offset = match offset {
                 0 => {
                     TopicReader::at_leader(broker, &self.topic)
-                        .read_stored(partition, StartPosition::Earliest, ONE_RECORD)
+                        .read_stored(partition, StartPosition::Earliest, ReadLimits::ONE)
                         .await?
                         .from
                 }

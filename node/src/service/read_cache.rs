@@ -134,15 +134,7 @@ mod tests {
 
     fn put(cache: &ReadCache, from: u64, bytes: usize) {
         let batches = vec![StoredBatch { base_offset: from, timestamp_ms: 0, batch: vec![0; bytes].into() }];
-        let chunk = TopicChunk {
-            partition: 0,
-            from,
-            batches,
-            high_watermark: 0,
-            ends: None,
-            log_start: 0,
-            path: Vec::new(),
-        };
+        let chunk = TopicChunk { from, batches, ..TopicChunk::default() };
         cache.put((SOURCE, from), &Arc::new(SharedChunk::new(chunk, from + 1)));
     }
 

@@ -10,18 +10,19 @@ use bytes::Bytes;
 use hcube_api::messages::frames::{BatchFrame, HEADER_BYTES};
 use hcube_api::messages::{Message, PullQuery};
 use hcube_api::{Code, Problem};
+use hcube_broker::request::answer::Pulled;
 use hcube_broker::request::{Pull, StartPosition, StoredBatch};
 use hcube_broker::transaction::{IsolatedEnds, Isolation};
-use hcube_broker::{Answer, Request};
+use hcube_broker::{Error, ReadBounds};
 use hcube_core::ends::StoredEnd;
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
 use hcube_core::record::kafka::NO_TIMESTAMP;
-use hcube_core::record::{Batch, is_large, is_sparse, messages_count, plain_bytes};
+use hcube_core::record::{Batch, BatchError, is_large, is_sparse, messages_count, plain_bytes};
 
 use super::blocking::run_expanding;
-use super::broker::{BrokerClient, BrokerReply, topic_ref};
-use super::error::{RequestKind, unexpected_answer};
+use super::broker::{BrokerClient, BrokerReply, FailedRequest, topic_ref};
+use super::error::RequestKind;
 
 /// Reads partitions of one topic. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -49,8 +50,15 @@ pub(crate) struct ReadLimits {
     pub wait_ms: u32,
 }
 
+impl ReadLimits {
+    /// Reads only the offsets of the partition.
+    pub const OFFSETS: Self = Self { records: 0, bytes: 1, wait_ms: 0 };
+    /// Reads the batch with the first record.
+    pub const ONE: Self = Self { records: 1, ..Self::OFFSETS };
+}
+
 /// Batches that were read from a partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TopicChunk {
     pub partition: u16,
     /// The offset at which the read began. The first batch may begin before it.
@@ -66,17 +74,22 @@ pub(crate) struct TopicChunk {
 }
 
 impl TopicReader {
-    /// Only the leader is sure to have the newest records.
-    pub fn at_leader(broker: &BrokerClient, topic: &Arc<Topic>) -> Self {
+    /// Reads from any replica, and fails at a deleted offset.
+    pub fn new(broker: &BrokerClient, topic: &Arc<Topic>) -> Self {
         Self {
             broker: broker.clone(),
             topic: Arc::clone(topic),
             replica: None,
-            leader: true,
-            skips_deleted: true,
+            leader: false,
+            skips_deleted: false,
             isolation: Isolation::Visible,
             may_lag: false,
         }
+    }
+
+    /// Only the leader is sure to have the newest records.
+    pub fn at_leader(broker: &BrokerClient, topic: &Arc<Topic>) -> Self {
+        Self { leader: true, skips_deleted: true, ..Self::new(broker, topic) }
     }
 
     /// Reads from one partition. The limit of bytes counts for the messages as clients receive them. Of a large batch,
@@ -114,12 +127,12 @@ impl TopicReader {
     ) -> Result<TopicChunk, Problem> {
         let mut from = from;
         loop {
-            let result = self.read_at(partition, from, limits).await;
-            let problem = result.as_ref().err().filter(|_| self.skips_deleted);
-            match problem.and_then(|problem| first_stored(problem, from)) {
-                Some(first) => from = first,
-                None => return result,
-            }
+            let failed = match self.read_at(partition, from, limits).await {
+                Ok(chunk) => return Ok(chunk),
+                Err(failed) => failed,
+            };
+            let first = failed.cause().and_then(first_stored).filter(|_| self.skips_deleted);
+            from = first.ok_or(failed.problem)?;
         }
     }
 
@@ -128,7 +141,7 @@ impl TopicReader {
         partition: u16,
         from: StartPosition,
         limits: ReadLimits,
-    ) -> Result<TopicChunk, Problem> {
+    ) -> Result<TopicChunk, FailedRequest> {
         let pull = Pull {
             topic: topic_ref(&self.topic),
             partition,
@@ -145,19 +158,19 @@ impl TopicReader {
         };
         let timeout_ms = self.broker.timeout_ms.saturating_add(limits.wait_ms);
         let BrokerReply { answer, path } =
-            self.broker.request_with(Request::Pull(pull), RequestKind::Other, timeout_ms).await?;
-        match answer {
-            Answer::Pulled { from, batches, high_watermark, log_start, ends } => {
-                Ok(TopicChunk { partition, from, batches, high_watermark, ends, log_start, path })
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+            self.broker.try_request(pull, RequestKind::Other, timeout_ms).await?;
+        let Pulled { from, batches, high_watermark, log_start, ends } = answer;
+        Ok(TopicChunk { partition, from, batches, high_watermark, ends, log_start, path })
     }
 }
 
 impl TopicChunk {
+    pub fn bounds(&self) -> ReadBounds {
+        ReadBounds::new(self.log_start, self.high_watermark, self.ends)
+    }
+
     pub fn stored_end(&self) -> StoredEnd {
-        StoredEnd(self.ends.map_or(self.high_watermark, |ends| ends.uncommitted))
+        StoredEnd(self.bounds().uncommitted)
     }
 
     /// The size of the batches as clients receive them. Those of Kafka producers may be compressed.
@@ -216,14 +229,21 @@ impl TopicChunk {
     /// `damaged`.
     pub fn stored_frames(&self) -> Result<Vec<BatchFrame>, Problem> {
         let mut frames = Vec::with_capacity(self.batches.len());
-        for StoredBatch { base_offset, timestamp_ms, batch } in self.batches.iter().cloned() {
-            let batch = Batch::parse(batch).map_err(|error| damaged(&error))?;
-            let frame = BatchFrame { partition: self.partition, base_offset, timestamp_ms, batch };
-            if frame.end() > self.log_start {
-                frames.push(frame.within(&(self.log_start..u64::MAX)).map_err(|error| damaged(&error))?);
-            }
+        for stored in &self.batches {
+            frames.extend(self.undeleted(stored).map_err(|error| damaged(&error))?);
         }
         Ok(frames)
+    }
+
+    /// Verifies the checksum of a batch, and cuts off its deleted records. `None` if none is left.
+    fn undeleted(&self, stored: &StoredBatch) -> Result<Option<BatchFrame>, BatchError> {
+        let frame = self.frame(stored, Batch::parse(stored.batch.clone())?);
+        (frame.end() > self.log_start).then(|| frame.within(&(self.log_start..u64::MAX))).transpose()
+    }
+
+    fn frame(&self, stored: &StoredBatch, batch: Batch) -> BatchFrame {
+        let StoredBatch { base_offset, timestamp_ms, .. } = *stored;
+        BatchFrame { partition: self.partition, base_offset, timestamp_ms, batch }
     }
 
     /// Like [`Self::stored_frames`], but the rest of a batch with deleted records keeps its format too.
@@ -303,11 +323,7 @@ impl TopicChunk {
 }
 
 /// The records of a batch from this offset on, as far as clients can receive them at once.
-fn part_from(
-    stored: StoredBatch,
-    from: u64,
-    isolation: Isolation,
-) -> Result<StoredBatch, hcube_core::record::BatchError> {
+fn part_from(stored: StoredBatch, from: u64, isolation: Isolation) -> Result<StoredBatch, BatchError> {
     let batch = Batch::parse(stored.batch.clone())?;
     if !batch.is_kafka() && !batch.is_sparse() {
         return Ok(stored);
@@ -319,14 +335,13 @@ fn part_from(
 }
 
 /// Where to continue if a read failed because the record at its offset was deleted.
-fn first_stored(problem: &Problem, from: StartPosition) -> Option<StartPosition> {
-    let (Code::OffsetOutOfRange, StartPosition::Offset(from)) = (problem.code, from) else { return None };
-    let start = problem.extra.get("start_offset")?.as_u64()?;
-    (from < start).then_some(StartPosition::Offset(start))
+fn first_stored(error: &Error) -> Option<StartPosition> {
+    let Error::OutOfRange { wanted, log_start, .. } = *error else { return None };
+    (wanted < log_start).then_some(StartPosition::Offset(log_start))
 }
 
 /// The problem of a stored batch that cannot be decoded. Logs the error.
-pub(crate) fn damaged(error: &hcube_core::record::BatchError) -> Problem {
+pub(crate) fn damaged(error: &BatchError) -> Problem {
     tracing::error!(%error, "a stored batch is damaged");
     damaged_batch()
 }
@@ -361,11 +376,8 @@ mod tests {
 
     #[test]
     fn only_deleted_offsets_are_skipped() {
-        let refused = |start: u64| Problem::new(Code::OffsetOutOfRange, "").with("start_offset", start);
-        let continues = |start, from| first_stored(&refused(start), from);
-        assert_eq!(continues(5, StartPosition::Offset(4)), Some(StartPosition::Offset(5)));
-        assert_eq!(continues(5, StartPosition::Offset(9)), None);
-        assert_eq!(continues(5, StartPosition::Earliest), None);
-        assert_eq!(first_stored(&Problem::invalid(""), StartPosition::Offset(4)), None);
+        let continues = |wanted| first_stored(&Error::OutOfRange { wanted, log_start: 5, high_watermark: 8 });
+        assert_eq!([4, 9].map(continues), [Some(StartPosition::Offset(5)), None]);
+        assert_eq!(first_stored(&Error::Overloaded), None);
     }
 }

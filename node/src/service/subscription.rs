@@ -23,8 +23,7 @@ use tokio::time::sleep;
 
 use super::Service;
 use super::error::isolated;
-use super::feed::{Feed, FeedItem, FeedSource, JoinedFeed, SharedChunk};
-use super::read_cache::ReadCache;
+use super::feed::{Feed, FeedItem, FeedSource, Feeds, JoinedFeed, SharedChunk};
 use super::reader::partitions::{CONCURRENCY, start_position};
 use super::reader::{ReadLimits, TopicChunk, TopicReader, damaged_batch};
 
@@ -67,11 +66,9 @@ pub(crate) async fn start_offsets(
         if can_wait {
             reader.broker.timeout_ms = reader.broker.timeout_ms.min(LEADER_TIMEOUT_MS);
         }
-        // Reading one record resolves the offset.
-        let limits = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
         async move {
             let _permit = service.feeds.reads.acquire().await;
-            match reader.read(partition, from, limits).await {
+            match reader.read(partition, from, ReadLimits::ONE).await {
                 // The record is dropped, because its batch may be large.
                 Ok(TopicChunk { from, path, .. }) => Ok((partition, Ok((from, path)))),
                 Err(problem) if can_wait && is_transient(&problem) => Ok((partition, Err((from, problem)))),
@@ -117,7 +114,7 @@ pub(crate) fn read(
     let (sender, chunks) = mpsc::channel(offsets.len().clamp(CHUNKS_QUEUED.0, CHUNKS_QUEUED.1));
     let reads = async move {
         let offsets = if is_sorted {
-            history::send(&reader, limits, (&*service.feeds.reads, &memory), offsets, &sender).await?
+            history::send(&reader, limits, (&service.feeds.reads, &memory), offsets, &sender).await?
         } else {
             offsets
         };
@@ -158,9 +155,7 @@ impl PartitionPoll {
     /// record.
     async fn run(mut self, has_start: bool) -> Result<(), Disconnected> {
         if !has_start {
-            let limits = ReadLimits { records: 1, bytes: 1, wait_ms: 0 };
-            let (earliest, permits) = (StartPosition::Earliest, Some(&*self.service.feeds.reads));
-            match read_with_retry(&self.reader, self.partition, earliest, limits, permits).await {
+            match self.read_from(StartPosition::Earliest, ReadLimits::ONE).await {
                 Ok(chunk) => self.from = chunk.from,
                 Err(problem) => return self.chunks.send(Err(problem)).await.map_err(|_| Disconnected),
             }
@@ -198,8 +193,7 @@ impl PartitionPoll {
             return Ok(Some(chunk));
         }
         let limits = ReadLimits { wait_ms, ..self.limits };
-        let (from, permits) = (StartPosition::Offset(self.from), Some(&*self.service.feeds.reads));
-        let chunk = read_with_retry(&self.reader, self.partition, from, limits, permits).await?;
+        let chunk = self.read_from(StartPosition::Offset(self.from), limits).await?;
         // Records may have been deleted.
         self.from = chunk.from;
         if chunk.batches.is_empty() {
@@ -212,6 +206,10 @@ impl PartitionPoll {
         Ok(Some(chunk))
     }
 
+    async fn read_from(&self, from: StartPosition, limits: ReadLimits) -> Result<TopicChunk, Problem> {
+        read_with_retry(&self.reader, self.partition, from, limits, Some(&self.service.feeds.reads)).await
+    }
+
     fn source(&self) -> FeedSource {
         (self.reader.topic.id, self.partition, self.reader.replica)
     }
@@ -222,9 +220,7 @@ impl PartitionPoll {
         self.service.feeds.join(source, self.from, |feed| {
             // Subscriptions that are not at the feed's offset read by themselves, and fail if they must not skip records.
             let reader = TopicReader { skips_deleted: true, ..self.reader.clone() };
-            let cache = self.service.read_cache.clone();
-            let permits = (Arc::clone(&self.service.feeds.waits), Arc::clone(&self.service.feeds.reads));
-            tokio::spawn(run_feed(reader, source, feed, cache, permits).boxed()).abort_handle()
+            tokio::spawn(run_feed(Arc::clone(&self.service), reader, source, feed).boxed()).abort_handle()
         })
     }
 
@@ -283,13 +279,8 @@ impl PartitionPoll {
 
 /// Reads new records for all subscriptions at the end of a partition. Without a permit for a long poll, it polls in an
 /// interval.
-async fn run_feed(
-    reader: TopicReader,
-    source: FeedSource,
-    feed: Weak<Feed>,
-    cache: ReadCache,
-    (waits, reads): (Arc<Semaphore>, Arc<Semaphore>),
-) {
+async fn run_feed(service: Arc<Service>, reader: TopicReader, source: FeedSource, feed: Weak<Feed>) {
+    let Feeds { waits, reads, .. } = &service.feeds;
     let limits = ReadLimits { records: RECORDS_MAX, bytes: PARTITION_BYTES.1, wait_ms: LONG_POLL_MS };
     let no_wait = ReadLimits { wait_ms: 0, ..limits };
     loop {
@@ -297,7 +288,7 @@ async fn run_feed(
         let from = StartPosition::Offset(next);
         let (chunk, has_waited) = match waits.try_acquire() {
             Ok(_permit) => (read_with_retry(&reader, source.1, from, limits, None).await, true),
-            Err(_none) => (read_with_retry(&reader, source.1, from, no_wait, Some(&reads)).await, false),
+            Err(_none) => (read_with_retry(&reader, source.1, from, no_wait, Some(reads)).await, false),
         };
         if !has_waited && chunk.as_ref().is_ok_and(|chunk| chunk.batches.is_empty()) {
             sleep(POLL_INTERVAL).await;
@@ -312,7 +303,7 @@ async fn run_feed(
                 };
                 let chunk = Arc::new(SharedChunk::new(chunk, end));
                 // Slow subscriptions find the chunk in the cache.
-                cache.put((source, chunk.chunk.from), &chunk);
+                service.read_cache.put((source, chunk.chunk.from), &chunk);
                 if !feed.push(chunk) {
                     return;
                 }

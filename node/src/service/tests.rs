@@ -130,15 +130,7 @@ async fn messages_are_appended_and_read() {
     let unknown = append_batch(&broker, &topic, 1, &batch(&["c"])).await.unwrap_err();
     assert_eq!(unknown.code, Code::UnknownPartition);
     let found = broker.topic(&topic, SUBSCRIBE).await.unwrap();
-    let reader = TopicReader {
-        broker,
-        topic: found,
-        replica: None,
-        leader: true,
-        skips_deleted: false,
-        isolation: Default::default(),
-        may_lag: false,
-    };
+    let reader = TopicReader::at_leader(&broker, &found);
     let limits = ReadLimits { records: 10, bytes: 1000, wait_ms: 0 };
     let read = reader.read(0, StartPosition::Earliest, limits).await.unwrap().messages().unwrap();
     let values: Vec<_> = read.into_iter().map(|message| message.record.value).collect();

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::ReadBounds;
 use hcube_broker::request::StartPosition;
 use hcube_broker::transaction::Isolation;
+use hcube_broker::{LocalRecords, ReadBounds};
 use hcube_core::ids::TopicId;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
@@ -19,16 +19,8 @@ const POLL_MS: u32 = 5_000;
 type PolledPartition = (TopicId, u16, Isolation);
 type EndedPoll = (PolledPartition, u64, PollState);
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum PollState {
-    /// With the bounds from before the poll.
-    Waiting(ReadBounds),
-    /// The partition has records.
-    Ready(ReadBounds),
-    /// With Kafka's error code.
-    Failed(i16),
-    Expired,
-}
+/// What a watch at the leader would find, or Kafka's error code. A poll that waits is at the end, with the bounds from before it.
+pub(super) type PollState = Result<LocalRecords, i16>;
 
 /// The polls of a connection. Dropping them cancels them.
 #[derive(Debug, Default)]
@@ -45,17 +37,18 @@ impl RemotePolls {
         // Polls without records gain nothing from coalescing, and only the leader knows the end.
         let reader = TopicReader { leader: true, ..reader.clone() };
         let task = self.tasks.spawn(async move {
-            let limits = ReadLimits { records: 0, bytes: 1, wait_ms: POLL_MS };
+            let limits = ReadLimits { wait_ms: POLL_MS, ..ReadLimits::OFFSETS };
             let state = match reader.read_stored(partition, StartPosition::Offset(from), limits).await {
                 Ok(chunk) if (chunk.log_start..chunk.high_watermark).contains(&from) => {
-                    PollState::Ready(ReadBounds::new(chunk.log_start, chunk.high_watermark, chunk.ends))
+                    let is_compacted = reader.broker.handle.meta().may_have_holes(reader.topic.id);
+                    Ok(LocalRecords::Available { bounds: chunk.bounds(), is_compacted })
                 }
-                Ok(_) => PollState::Expired,
-                Err(problem) => PollState::Failed(read_code(&problem)),
+                Ok(_) => Ok(LocalRecords::Unknown),
+                Err(problem) => Err(read_code(&problem)),
             };
             (key, from, state)
         });
-        if let Some((.., replaced)) = self.polls.insert(key, (from, PollState::Waiting(bounds), task)) {
+        if let Some((.., replaced)) = self.polls.insert(key, (from, Ok(LocalRecords::AtEnd(bounds)), task)) {
             replaced.abort();
         }
     }
@@ -84,7 +77,7 @@ impl RemotePolls {
     }
 
     pub fn forget_ended(&mut self) {
-        self.polls.retain(|_, (_, state, _)| matches!(state, PollState::Waiting(_)));
+        self.polls.retain(|_, (_, state, _)| matches!(state, Ok(LocalRecords::AtEnd(_))));
     }
 
     /// Returns false for a poll that was replaced.

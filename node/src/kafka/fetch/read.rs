@@ -44,18 +44,12 @@ pub(super) struct FetchReader<'c> {
     pub timeout: Duration,
 }
 
-/// What to do for a partition.
+/// What the wait has found in a partition.
 #[derive(Clone, Copy)]
-enum ReadStep {
-    Respond(Result<ReadBounds, i16>),
-    /// There are records within these bounds.
-    Read {
-        bounds: ReadBounds,
-        is_shared: bool,
-        is_local: bool,
-    },
-    /// Nothing is known about the partition.
-    Pull,
+struct ReadStep {
+    found: PollState,
+    /// Whether the local replica has decided. Otherwise a poll has, or nothing is known.
+    is_local: bool,
 }
 
 impl FetchReader<'_> {
@@ -101,7 +95,7 @@ impl FetchReader<'_> {
             let mut partitions = Vec::with_capacity(positions.len());
             for position in positions {
                 let poll = poll_of(polls, position);
-                request.waits &= poll.is_none_or(|state| matches!(state, PollState::Waiting(_)));
+                request.waits &= poll.is_none_or(|state| matches!(state, Ok(LocalRecords::AtEnd(_))));
                 partitions.push(WatchedPartition {
                     partition: position.partition,
                     from: position.offset,
@@ -116,37 +110,23 @@ impl FetchReader<'_> {
         let mut local = self.context.broker.handle.watch(request, stop).await.into_iter();
         polls.update();
         let steps = self.positions.iter().map(|position| match local.next() {
-            Some(LocalRecords::AtEnd(bounds)) => ReadStep::Respond(Ok(bounds)),
-            Some(LocalRecords::Available { bounds, is_compacted }) => {
-                ReadStep::Read { bounds, is_shared: !is_compacted, is_local: true }
-            }
             Some(LocalRecords::Unknown) => {
-                poll_of(polls, position).map_or(ReadStep::Pull, |state| self.remote_step(position, state))
+                let found = poll_of(polls, position).unwrap_or(Ok(LocalRecords::Unknown));
+                ReadStep { found, is_local: false }
             }
-            None => ReadStep::Pull,
+            found => ReadStep { found: Ok(found.unwrap_or(LocalRecords::Unknown)), is_local: true },
         });
         let steps = steps.collect();
         polls.forget_ended();
         steps
     }
 
-    fn remote_step(&self, position: &FetchPosition, state: PollState) -> ReadStep {
-        match state {
-            PollState::Waiting(bounds) => ReadStep::Respond(Ok(bounds)),
-            PollState::Failed(code) => ReadStep::Respond(Err(code)),
-            PollState::Ready(bounds) => {
-                let is_compacted =
-                    self.context.broker.handle.meta().may_have_holes(self.topics[position.topic].topic.id);
-                ReadStep::Read { bounds, is_shared: !is_compacted, is_local: false }
-            }
-            PollState::Expired => ReadStep::Pull,
-        }
-    }
-
     /// Polls the partitions of other peers that were read to their end.
     fn begin_polls(&self, polls: &mut RemotePolls, steps: &[ReadStep], results: &[PartitionRead]) {
         for ((position, step), result) in self.positions.iter().zip(steps).zip(results) {
-            if let (ReadStep::Pull | ReadStep::Read { is_local: false, .. }, Ok(chunk)) = (step, result)
+            if !step.is_local
+                && !matches!(step.found, Ok(LocalRecords::AtEnd(_)))
+                && let Ok(chunk) = result
                 && let next = chunk.next_offset(position.offset)
                 && next >= chunk.bounds.end
                 && !self.timeout.is_zero()
@@ -161,12 +141,13 @@ impl FetchReader<'_> {
         let mut results = Vec::with_capacity(steps.len());
         let mut unread = Vec::new();
         for step in steps {
-            let known = if let ReadStep::Respond(known) = step {
-                *known
-            } else {
-                unread.push(results.len());
-                Ok(ReadBounds::default())
-            };
+            let known = step.found.map(|found| match found {
+                LocalRecords::AtEnd(bounds) => bounds,
+                _ => {
+                    unread.push(results.len());
+                    ReadBounds::default()
+                }
+            });
             results.push(known.map(KafkaChunk::empty));
         }
         let mut left = self.bytes_max;
@@ -205,9 +186,9 @@ impl FetchReader<'_> {
         let FetchPosition { topic, partition, offset, bytes_max } = *position;
         let reader = &self.topics[topic];
         let bytes = bytes_max.max(1).min(share);
-        let read = match step {
-            ReadStep::Read { bounds, .. } if bytes == 0 => Ok(KafkaChunk::empty(bounds)),
-            ReadStep::Read { bounds, is_shared: true, .. } => {
+        let read = match step.found? {
+            LocalRecords::Available { bounds, .. } if bytes == 0 => Ok(KafkaChunk::empty(bounds)),
+            LocalRecords::Available { bounds, is_compacted: false } => {
                 self.context.service.kafka_reads.read(reader, (partition, offset), bounds, bytes).await
             }
             _ => KafkaChunk::read(reader, partition, offset, bytes).await,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use hcube_api::groups::{DeadMessage, DeadMessages, SelectDead};
 use hcube_api::messages::unknown_partition;
@@ -71,16 +70,7 @@ impl GroupClient {
         partition: u16,
         runs: Vec<DeadRun>,
     ) -> Result<(Vec<DeadMessage>, Vec<Range<u64>>), Problem> {
-        let (broker, topic) = (self.broker.clone(), Arc::clone(&self.topic));
-        let reader = TopicReader {
-            broker,
-            topic,
-            replica: None,
-            leader: false,
-            skips_deleted: false,
-            isolation: Default::default(),
-            may_lag: false,
-        };
+        let reader = TopicReader::new(&self.broker, &self.topic);
         let (mut messages, mut holes) = (Vec::new(), Vec::new());
         for DeadRun { first, end, dead } in runs {
             let left = PARTITION_MESSAGES_MAX - messages.len();

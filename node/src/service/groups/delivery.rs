@@ -292,16 +292,7 @@ impl GroupClient {
         partition: u16,
         run: LeasedRun,
     ) -> Result<Vec<BatchFrame>, Problem> {
-        let (broker, topic) = (self.broker.clone(), Arc::clone(&self.topic));
-        let reader = TopicReader {
-            broker,
-            topic,
-            replica: None,
-            leader: false,
-            skips_deleted: false,
-            isolation: Default::default(),
-            may_lag: false,
-        };
+        let reader = TopicReader::new(&self.broker, &self.topic);
         let (mut batches, mut from, mut bytes) = (Vec::new(), run.first, 0);
         let source = (self.topic.id, partition, None);
         while from < run.end && bytes < DELIVERY_BYTES_MAX {

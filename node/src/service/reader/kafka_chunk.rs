@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use hcube_api::Problem;
-use hcube_api::messages::frames::BatchFrame;
 use hcube_broker::ReadBounds;
 use hcube_broker::request::{StartPosition, StoredBatch};
 use hcube_core::record::kafka::{PLACED_BYTES, set_append_time};
@@ -55,7 +54,7 @@ impl KafkaChunk {
         let chunk = reader.read_stored(partition, StartPosition::Offset(from), limits).await?;
         let stamps = !chunk.batches.is_empty()
             && reader.broker.handle.meta().typed_settings(reader.topic.id).has_append_times;
-        let bounds = ReadBounds::new(chunk.log_start, chunk.high_watermark, chunk.ends);
+        let bounds = chunk.bounds();
         let shared = chunk.batches.iter().map(|stored| share(&chunk, stored, stamps));
         if let Some(batches) = shared.collect() {
             return Ok(Self { bounds, batches });
@@ -83,19 +82,10 @@ impl KafkaChunk {
     }
 }
 
-fn frame_of(chunk: &TopicChunk, stored: &StoredBatch, batch: Batch) -> BatchFrame {
-    BatchFrame {
-        partition: chunk.partition,
-        base_offset: stored.base_offset,
-        timestamp_ms: stored.timestamp_ms,
-        batch,
-    }
-}
-
 /// `None` unless consumers receive the batch as it is. It then has the checksum of its producer. `stamps` is whether the topic
 /// has the times of the leader.
 fn share(chunk: &TopicChunk, stored: &StoredBatch, stamps: bool) -> Option<PlacedBatch> {
-    let frame = frame_of(chunk, stored, Batch::parse_stored(stored.batch.clone()).ok()?);
+    let frame = chunk.frame(stored, Batch::parse_stored(stored.batch.clone()).ok()?);
     if frame.base_offset < chunk.log_start || has_leader_time(&frame, stamps) {
         return None;
     }
@@ -109,11 +99,7 @@ fn convert(
     stored: &StoredBatch,
     stamps: bool,
 ) -> Result<Option<PlacedBatch>, BatchError> {
-    let frame = frame_of(chunk, stored, Batch::parse(stored.batch.clone())?);
-    if frame.end() <= chunk.log_start {
-        return Ok(None);
-    }
-    let frame = frame.within(&(chunk.log_start..u64::MAX))?;
+    let Some(frame) = chunk.undeleted(stored)? else { return Ok(None) };
     // Kafka's header is longer, and most records become smaller.
     let mut out = Vec::with_capacity(frame.batch.bytes().len() + PLACED_BYTES);
     frame.batch.write_kafka(&mut out, frame.base_offset, frame.timestamp_ms)?;

@@ -7,9 +7,8 @@ use std::ops::Range;
 
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
-use hcube_broker::request::StartPosition;
+use hcube_broker::request::{StartPosition, ask};
 use hcube_broker::slot::TimeSpan;
-use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::record::kafka::{NO_TIMESTAMP, TimeSource};
 use hcube_core::record::{BatchError, is_large};
@@ -17,7 +16,6 @@ use hcube_core::record::{BatchError, is_large};
 use super::{ReadLimits, TopicChunk, TopicReader, damaged};
 use crate::service::blocking::{run_blocking, run_expanding};
 use crate::service::broker::topic_ref;
-use crate::service::error::unexpected_answer;
 
 /// Bytes of one read.
 const READ_BYTES: u32 = 1 << 20;
@@ -103,8 +101,7 @@ impl TopicReader {
         let mut spans = if meta.feature_level >= feature::TIME_INDEX {
             self.time_index(partition, None).await?
         } else {
-            let offsets = ReadLimits { records: 0, bytes: 1, wait_ms: 0 };
-            let end = self.read_stored(partition, StartPosition::Latest, offsets).await?;
+            let end = self.read_stored(partition, StartPosition::Latest, ReadLimits::OFFSETS).await?;
             vec![TimeSpan { offsets: end.log_start..end.high_watermark, greatest_ms: Some(i64::MAX) }]
         };
         if target == TimeTarget::Greatest {
@@ -147,11 +144,8 @@ impl TopicReader {
     }
 
     async fn time_index(&self, partition: u16, learned: Option<TimeSpan>) -> Result<Vec<TimeSpan>, Problem> {
-        let request = Request::TimeIndex { topic: topic_ref(&self.topic), partition, learned };
-        match self.broker.request(request).await?.answer {
-            Answer::TimeIndex(spans) => Ok(spans),
-            other => Err(unexpected_answer(&other)),
-        }
+        let request = ask::TimeIndex { topic: topic_ref(&self.topic), partition, learned };
+        Ok(self.broker.request(request).await?.answer)
     }
 }
 

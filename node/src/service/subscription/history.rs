@@ -18,6 +18,7 @@ use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
 const PARTITIONS_MAX: usize = 64;
 
 /// The next stored batches of a partition.
+#[derive(Default)]
 struct Queue {
     partition: u16,
     /// The offset after the last record that was sent.
@@ -42,18 +43,8 @@ pub(super) async fn send(
     offsets: StartOffsets,
     chunks: &mpsc::Sender<SubscribedChunk>,
 ) -> Result<StartOffsets, Disconnected> {
-    let queue = |(partition, from): &(u16, Option<u64>)| {
-        let (partition, from) = (*partition, (*from)?);
-        let batches = VecDeque::new();
-        Some(Queue {
-            partition,
-            from,
-            next: from,
-            high_watermark: u64::MAX,
-            log_start: 0,
-            batches,
-            memory: None,
-        })
+    let queue = |&(partition, from): &(u16, Option<u64>)| {
+        from.map(|from| Queue { partition, from, next: from, high_watermark: u64::MAX, ..Queue::default() })
     };
     let queues: Option<Vec<Queue>> = offsets.iter().map(queue).collect();
     let Some(mut queues) = queues.filter(|queues| (2..=PARTITIONS_MAX).contains(&queues.len())) else {
