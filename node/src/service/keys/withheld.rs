@@ -9,6 +9,7 @@ use hcube_api::messages::Message;
 use hcube_broker::request::StartPosition;
 use hcube_broker::slot::OpenTransaction;
 use hcube_broker::transaction::Isolation;
+use hcube_core::record::Batch;
 use tokio::time::Instant;
 
 use super::read::{OffsetRead, SCAN, SCAN_TIME, decode, read_at};
@@ -26,22 +27,25 @@ struct WithheldSearch {
 
 impl WithheldSearch {
     fn examine(mut self, chunk: &TopicChunk) -> Result<Self, Problem> {
-        let frames = chunk.stored_frames()?;
-        for frame in frames.iter().filter(|frame| frame.base_offset < self.offsets.end) {
-            let producer = frame.batch.producer().id;
+        self.offsets.start = u64::MAX;
+        for stored in chunk.batches.iter().filter(|stored| stored.base_offset < self.offsets.end) {
+            // The whole batch, because the rest of one with deleted records has no producer.
+            let batch = Batch::parse(stored.batch.clone()).map_err(|error| damaged(&error))?;
+            let producer = batch.producer().id;
             let transaction = self.open.iter().position(|open| {
                 open.records
-                    .is_some_and(|records| records.producer == producer && records.first <= frame.base_offset)
+                    .is_some_and(|records| records.producer == producer && records.first <= stored.base_offset)
             });
-            let visited = frame.batch.each_key(|delta, record| {
-                if record.key == Some(&self.key[..]) {
+            let visited = batch.each_key(|delta, record| {
+                let offset = stored.base_offset + u64::from(delta);
+                if offset >= chunk.log_start && record.key == Some(&self.key[..]) {
                     self.found.retain(|(_, other)| *other != transaction);
-                    self.found.push((frame.base_offset + u64::from(delta), transaction));
+                    self.found.push((offset, transaction));
                 }
             });
             visited.map_err(|error| damaged(&error))?;
+            self.offsets.start = stored.base_offset + u64::from(batch.records_count());
         }
-        self.offsets.start = frames.last().map_or(u64::MAX, |frame| frame.end());
         Ok(self)
     }
 }
