@@ -24,7 +24,7 @@ pub struct CutRequest {
 /// Response to `POST /v1/cut`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
-pub struct Cut {
+pub struct ConsistentCut {
     /// Those of the topics that exist.
     #[schemars(with = "BTreeMap<String, TopicCut>")]
     pub topics: BTreeMap<Name, TopicCut>,
@@ -49,12 +49,12 @@ pub struct PartitionCut {
     pub end: StoredEnd,
     /// The transactions that were open. Absent if the partition has never had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub open: Option<Vec<OpenBatches>>,
+    pub open: Option<Vec<OpenAtCut>>,
 }
 
 /// The batches of an open transaction: all of its producer from an offset on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OpenBatches {
+pub struct OpenAtCut {
     /// The producer in the headers of the batches.
     #[schemars(with = "UuidSchema")]
     pub producer: ProducerId,

@@ -3,7 +3,6 @@
 pub(crate) mod compaction;
 mod erasure;
 mod flush;
-pub mod merge;
 pub(crate) mod retention;
 mod snapshots;
 mod staging;
@@ -19,7 +18,7 @@ use crate::Event;
 use crate::command::SlotCommand;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::DiskStatus;
 
 #[derive(Debug, Default)]
@@ -38,34 +37,34 @@ impl Files {
         files
     }
 
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match notice {
-            Notice::Tick => {
+            PeerNotice::Tick => {
                 self.flushes.schedule_merges(cx);
                 self.flushes.start_next_flush(cx);
                 self.compactions.advance_compaction(cx, &mut self.flushes, &self.snapshots);
                 self.snapshots.retry_staging(cx, &mut self.flushes);
             }
-            Notice::Review => {
+            PeerNotice::Review => {
                 cx.replicas.slots_led().into_iter().for_each(|shard| decide_compactions(cx, shard));
                 self.retention.apply_retention(cx);
                 self.compactions.find_due_compactions(cx, &mut self.flushes);
             }
-            Notice::Elected(shard) => end_tombstone_waits(cx, *shard),
-            Notice::Applied {
+            PeerNotice::Elected(shard) => end_tombstone_waits(cx, *shard),
+            PeerNotice::Applied {
                 shard,
                 command: SlotCommand::Close { .. } | SlotCommand::LogStart { .. },
                 ..
             } => self.flushes.records_deleted(*shard),
-            Notice::Applied { shard, command: SlotCommand::Compact { partition, .. }, .. } => {
+            PeerNotice::Applied { shard, command: SlotCommand::Compact { partition, .. }, .. } => {
                 self.compactions.add_due((*shard, *partition), cx.env.now.mono_ms)
             }
-            Notice::Restored { unused, .. } => self.flushes.delete_when_durable(unused.clone()),
-            Notice::Destroyed { shard, unused } => {
+            PeerNotice::Restored { unused, .. } => self.flushes.delete_when_durable(unused.clone()),
+            PeerNotice::Destroyed { shard, unused } => {
                 self.snapshots.cancel_staging(cx, *shard);
                 self.flushes.delete_when_durable(unused.clone());
             }
-            Notice::Answered { origin: Origin::Snapshot(shard), result } => {
+            PeerNotice::Answered { origin: Origin::Snapshot(shard), result } => {
                 self.snapshots.records_fetched(cx, &mut self.flushes, *shard, (**result).clone())
             }
             _ => {}

@@ -11,7 +11,7 @@ use crate::command::{PartitionId, SlotCommand};
 use crate::coordinator::{BODY_BYTES_MAX, CoordinatorEpoch, CoordinatorInput, CoordinatorOutput, is_local};
 use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::{Answer, Error, Request, StoredBatch, TopicRef};
 use crate::slot::PartitionState;
 
@@ -46,11 +46,11 @@ impl Hosted {
 }
 
 impl Hosted {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         let input = match notice {
-            Notice::Tick => return self.tick_coordinator(cx),
-            Notice::Elected(_) | Notice::Resigned(_) => return self.update_coordinated(cx),
-            Notice::Applied {
+            PeerNotice::Tick => return self.tick_coordinator(cx),
+            PeerNotice::Elected(_) | PeerNotice::Resigned(_) => return self.update_coordinated(cx),
+            PeerNotice::Applied {
                 command: SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, .. },
                 ..
             } if self.contains(*partition) => {
@@ -61,7 +61,7 @@ impl Hosted {
                 };
                 CoordinatorInput::Committed { partition: partition.1, batch }
             }
-            Notice::Answered { origin: Origin::Coordinator(epoch), result } => {
+            PeerNotice::Answered { origin: Origin::Coordinator(epoch), result } => {
                 CoordinatorInput::Reply { epoch: *epoch, result: (**result).clone() }
             }
             _ => return,

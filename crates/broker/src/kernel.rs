@@ -28,7 +28,7 @@ use self::calls::Calls;
 use self::clock::{SYNCHRONIZATION_MS, before_pause};
 use self::context::Context;
 use self::environment::Environment;
-use self::notice::Notice;
+use self::notice::PeerNotice;
 use self::replicas::Replicas;
 use crate::Action;
 use crate::slot::DecisionTime;
@@ -39,7 +39,7 @@ pub(crate) struct Kernel {
     pub calls: Calls,
     rng: Rng,
     pub actions: Vec<Action>,
-    pub notices: VecDeque<Notice>,
+    pub notices: VecDeque<PeerNotice>,
     /// Nodes whose link broke recently, with the tick.
     broken_links: BTreeMap<NodeId, u64>,
     /// Bytes of publishes that this peer still accepts from leaders while its disk is full.
@@ -64,7 +64,7 @@ impl Kernel {
         self.suspect_leaders();
         self.replicas.update_freshness(&self.env);
         self.context().retry_parked(None);
-        self.notices.push_back(Notice::Tick);
+        self.notices.push_back(PeerNotice::Tick);
         if self.env.ticks.is_multiple_of(self.env.config.retention_ticks) {
             self.env.clocks.retain_members(&self.env.meta);
             self.env.clocks.observe(self.env.now);
@@ -72,7 +72,7 @@ impl Kernel {
                 let time = self.retention_time(shard);
                 self.replicas.leadership_mut(shard).expect("a leader has a replica").retention_time = time;
             }
-            self.notices.push_back(Notice::Review);
+            self.notices.push_back(PeerNotice::Review);
         }
     }
 

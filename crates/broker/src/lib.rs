@@ -29,7 +29,6 @@ use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 
 pub use command::PartitionId;
 pub use files::compaction::CompactionCounts;
-pub use files::merge;
 pub use frame::Frame;
 pub use kernel::start;
 pub use membership::address_book;
@@ -37,7 +36,7 @@ pub use membership::force_recovery::recovered_in_epoch;
 pub use merge::MergePolicy;
 pub use peer::Peer;
 pub use peer::status::Status;
-pub use protocol::{command, compaction, coordinator, frame, held, recovery, request, transaction};
+pub use protocol::{command, compaction, coordinator, frame, held, merge, recovery, request, transaction};
 pub use publish::open_batches;
 pub use queues::holes;
 pub use reads::lists;

@@ -19,22 +19,22 @@ use hcube_core::meta::{Change, MemberAddresses};
 use self::reporter::Reporter;
 use self::steering::best_successor;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 
 /// Ticks after startup at which preferred leaders start an election in shards without a leader.
 const CAMPAIGN_TICKS: u64 = 3;
 
 /// What every peer does about its own membership.
 #[derive(Debug, Default)]
-pub(crate) struct Membership {
+pub(crate) struct OwnMembership {
     /// The addresses that the member list should have for this peer. `None` keeps those that it has.
     own_addresses: Option<MemberAddresses>,
     reporter: Reporter,
 }
 
-impl Membership {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
-        if let Notice::Tick = notice {
+impl OwnMembership {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
+        if let PeerNotice::Tick = notice {
             if cx.env.is_shutting_down {
                 transfer_leaderships(cx);
             } else if cx.env.ticks == CAMPAIGN_TICKS {

@@ -5,6 +5,7 @@ pub mod compaction;
 pub mod coordinator;
 pub mod frame;
 pub mod held;
+pub mod merge;
 pub mod recovery;
 pub mod request;
 pub mod transaction;

@@ -17,7 +17,7 @@ use crate::command::SlotCommand;
 use crate::frame::PublishOrder;
 use crate::kernel::calls::call::{Blocked, Call};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::proposals::PublishDecision;
 use crate::kernel::step::LeaderStep;
 use crate::request::{Answer, Error, TopicRef};
@@ -41,21 +41,21 @@ pub(crate) struct Publishes {
 }
 
 impl Publishes {
-    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         match notice {
-            Notice::Elected(_) | Notice::TopicsDeleted => close_deleted(cx, shard),
-            Notice::Review => {
+            PeerNotice::Elected(_) | PeerNotice::TopicsDeleted => close_deleted(cx, shard),
+            PeerNotice::Review => {
                 self.time.review_slot_times(cx, shard);
                 close_deleted(cx, shard);
             }
             // The leader may have had old metadata.
-            Notice::Applied { command: SlotCommand::Open { partition, version }, .. }
+            PeerNotice::Applied { command: SlotCommand::Open { partition, version }, .. }
                 if cx.env.meta.is_topic_deleted(partition.0, *version) =>
             {
                 close_deleted(cx, shard)
             }
             // Publishes wait for the new time.
-            Notice::Applied { command: SlotCommand::ChangeTime(_), .. } => cx.retry_parked(Some(shard)),
+            PeerNotice::Applied { command: SlotCommand::ChangeTime(_), .. } => cx.retry_parked(Some(shard)),
             _ => {}
         }
     }

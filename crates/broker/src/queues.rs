@@ -18,7 +18,7 @@ use self::timers::Timers;
 use crate::command::{DeliveryOutcome, GroupChange, GroupRules, PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::{Answer, Consume, Error, LeasedRun, Request};
 use crate::slot::progress::GroupProgress;
 
@@ -51,20 +51,20 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         match notice {
-            Notice::Elected(_) => self.start_group_timers(cx, shard),
-            Notice::Tick => self.tick_groups(cx, shard),
-            Notice::Review => self.forget_deleted_groups(cx, shard),
-            Notice::Applied { command: SlotCommand::Publish { partition, .. }, .. } => {
+            PeerNotice::Elected(_) => self.start_group_timers(cx, shard),
+            PeerNotice::Tick => self.tick_groups(cx, shard),
+            PeerNotice::Review => self.forget_deleted_groups(cx, shard),
+            PeerNotice::Applied { command: SlotCommand::Publish { partition, .. }, .. } => {
                 self.wake_groups(cx, shard, *partition)
             }
-            Notice::Applied { command: SlotCommand::Close { topic, .. }, .. } => {
+            PeerNotice::Applied { command: SlotCommand::Close { topic, .. }, .. } => {
                 let keys =
                     self.all.keys().copied().filter(|(_, partition, _)| partition.0 == *topic).collect();
                 self.drop_group_queues(cx, keys);
             }
-            Notice::Applied {
+            PeerNotice::Applied {
                 index,
                 term,
                 command: SlotCommand::Consume { partition, group, changes, .. },

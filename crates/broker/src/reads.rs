@@ -17,7 +17,7 @@ use self::watch::Watches;
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
 use crate::{Action, ReadError, ReadToken};
 
@@ -32,27 +32,27 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         self.watches.notice(cx, notice);
         match notice {
-            Notice::Tick => self.redirect_stale_polls(cx),
-            Notice::Applied { command: SlotCommand::Publish { partition, .. }, .. } => {
+            PeerNotice::Tick => self.redirect_stale_polls(cx),
+            PeerNotice::Applied { command: SlotCommand::Publish { partition, .. }, .. } => {
                 self.wake_polls(cx, *partition);
             }
-            Notice::Applied { shard, command: SlotCommand::Close { .. }, .. }
-            | Notice::Restored { shard, .. } => {
+            PeerNotice::Applied { shard, command: SlotCommand::Close { .. }, .. }
+            | PeerNotice::Restored { shard, .. } => {
                 for id in self.take_polls(cx, *shard) {
                     self.pull(cx, id, *shard);
                 }
             }
-            Notice::Applied { shard, command: SlotCommand::Compact { .. }, .. } => {
+            PeerNotice::Applied { shard, command: SlotCommand::Compact { .. }, .. } => {
                 cx.retry_parked(Some(*shard))
             }
-            Notice::Destroyed { shard, .. } => {
+            PeerNotice::Destroyed { shard, .. } => {
                 self.take_polls(cx, *shard).into_iter().for_each(|id| cx.park(id));
                 cx.retry_parked(Some(*shard));
             }
-            Notice::PollEnded { call, partition, .. } => self.forget_poll(*call, *partition),
+            PeerNotice::PollEnded { call, partition, .. } => self.forget_poll(*call, *partition),
             _ => {}
         }
     }

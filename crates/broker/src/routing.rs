@@ -17,8 +17,8 @@ use crate::frame::{ForwardedRequest, ForwardedResponse, FrameFormat};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin, PollKey, PollParams};
 use crate::kernel::calls::pipelines::TurnTarget;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
-use crate::request::{Answer, Error, Request, Route, StartPosition};
+use crate::kernel::notice::PeerNotice;
+use crate::request::{Answer, Error, Request, ServedBy, StartPosition};
 use crate::{Action, Frame};
 
 /// Time reserved for the response to travel back, in milliseconds.
@@ -44,16 +44,16 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match *notice {
-            Notice::Tick => {
+            PeerNotice::Tick => {
                 if self.routes.update_zones(cx) {
                     // While peers had different routes, polls may have begun to wait for each other in a cycle.
                     self.coalescer.separate_polls(cx);
                 }
                 self.coalescer.expire_recent_responses(cx);
             }
-            Notice::PollEnded { call, key: Some(key), .. } => self.coalescer.release(cx, key, call),
+            PeerNotice::PollEnded { call, key: Some(key), .. } => self.coalescer.release(cx, key, call),
             _ => {}
         }
     }
@@ -89,14 +89,16 @@ impl Router {
         self.check_coordinator_call(cx, shard, call)?;
         let route = call.request.properties().route;
         match route {
-            Route::Node(node) => {
+            ServedBy::Node(node) => {
                 // Requests to unknown nodes fail here.
                 let is_remote = node != cx.env.node && cx.env.meta.members.contains_key(&node);
                 return Ok(if is_remote { Destination::Remote(node) } else { Destination::Local });
             }
-            Route::AnyReplica if cx.replicas.can_read(shard) => return Ok(Destination::Local),
-            Route::AnyReplica | Route::Leader if cx.replicas.leads(shard) => return Ok(Destination::Local),
-            Route::AnyReplica | Route::Leader => {}
+            ServedBy::AnyReplica if cx.replicas.can_read(shard) => return Ok(Destination::Local),
+            ServedBy::AnyReplica | ServedBy::Leader if cx.replicas.leads(shard) => {
+                return Ok(Destination::Local);
+            }
+            ServedBy::AnyReplica | ServedBy::Leader => {}
         }
         match call.target {
             // The sender expected the leader here. Respond instead of forwarding again, so that requests cannot loop.
@@ -105,7 +107,7 @@ impl Router {
             None => {
                 // After a failed attempt, the replica in this zone may be down.
                 let in_zone = || (call.tries == 0).then(|| self.routes.reader_in_zone(cx, shard)).flatten();
-                let reader = if route == Route::AnyReplica {
+                let reader = if route == ServedBy::AnyReplica {
                     in_zone().or_else(|| nearest_reader(cx, shard))
                 } else {
                     None

@@ -1,10 +1,10 @@
-//! Takes a [`Cut`]: pauses the commits at all coordinators, notes offsets and ends, and confirms that each pause has held.
+//! Takes a [`ConsistentCut`]: pauses the commits at all coordinators, notes offsets and ends, and confirms that each pause has held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use hcube_api::cut::{Cut, OpenBatches, PartitionCut, TopicCut};
+use hcube_api::cut::{ConsistentCut, OpenAtCut, PartitionCut, TopicCut};
 use hcube_api::{Code, Problem};
 use hcube_broker::Answer;
 use hcube_broker::request::{Ask, ask};
@@ -27,7 +27,7 @@ const RETRY_AFTER_MS: u64 = 1_000;
 
 /// # Errors
 /// `forbidden`; `not-found` during an upgrade; `no-leader` if a pause has ended early; those of the leaders.
-pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<Cut, Problem> {
+pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<ConsistentCut, Problem> {
     if broker.handle.meta().feature_level < feature::CUTS {
         return Err(Problem::new(Code::NotFound, needs_level("a cut", feature::CUTS).detail));
     }
@@ -47,7 +47,7 @@ pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<Cut, P
     tokio::spawn(note_in_pause(broker.clone(), topics)).await.unwrap_or_else(|_| Err(interrupted()))
 }
 
-async fn note_in_pause(broker: BrokerClient, topics: Vec<Arc<Topic>>) -> Result<Cut, Problem> {
+async fn note_in_pause(broker: BrokerClient, topics: Vec<Arc<Topic>>) -> Result<ConsistentCut, Problem> {
     let pause = rand::random();
     let resume = |slot| ask::ResumeCommits { slot, pause };
     // No commit waits for a pause that a slot without a leader would spoil.
@@ -73,7 +73,7 @@ async fn at_coordinators<R: Ask<Answer = Option<PauseTicket>>>(
 }
 
 /// Reads the commits before the ends, so that none is after its end.
-async fn note(broker: &BrokerClient, topics: &[Arc<Topic>]) -> Result<Cut, Problem> {
+async fn note(broker: &BrokerClient, topics: &[Arc<Topic>]) -> Result<ConsistentCut, Problem> {
     let only = if let [topic] = topics { Some(&topic.name) } else { None };
     let mut commits = kafka_commits::list(broker, only).await?;
     let slots = broker.handle.meta().slots;
@@ -96,11 +96,11 @@ async fn note(broker: &BrokerClient, topics: &[Arc<Topic>]) -> Result<Cut, Probl
             let cut = &mut cuts[index].partitions[usize::from(partition)];
             cut.end = ends.stored;
             cut.open = ends.open.map(|open| {
-                open.iter().map(|one| OpenBatches { producer: one.producer, first: one.first }).collect()
+                open.iter().map(|one| OpenAtCut { producer: one.producer, first: one.first }).collect()
             });
         }
     }
-    let mut cut = Cut::default();
+    let mut cut = ConsistentCut::default();
     cut.topics.extend(topics.iter().map(|topic| topic.name.clone()).zip(cuts));
     Ok(cut)
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::{assert_none, product_code, rust_sources};
 
 /// Names that every crate may use for a type of its own.
-const COMMON_NAMES: &[&str] = &["Config", "Error", "Result"];
+const COMMON_NAMES: &[&str] = &["Config", "Context", "Error", "Result"];
 
 /// Packages whose modules add methods to a type of their parent, which holds the state of all of them.
 const SHARED_STATE: &[&str] = &["cli", "crates/consensus", "crates/log"];

@@ -9,7 +9,7 @@ use hcube_core::record::{Batch, greatest_timestamp_ms, messages_count};
 use hcube_log::{SortedFileId, SortedFileMeta};
 
 use super::flush::FlushQueue;
-use super::staging::{IncompleteFile, MissingRecords, Staging, Step};
+use super::staging::{IncompleteFile, MissingRecords, Staging, StagingStep};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::replicas::SlotReplica;
@@ -72,7 +72,7 @@ impl Snapshots {
         let before = self.staging.remove(&shard);
         let requested = before.as_ref().and_then(|before| before.requested);
         let is_full = before.as_ref().is_some_and(|before| before.is_full);
-        let step = before.as_ref().map_or(Step::Tick(0), |before| before.step);
+        let step = before.as_ref().map_or(StagingStep::Tick(0), |before| before.step);
         let (files, received, copies, writing) = before
             .map(|before| (before.files, before.received, before.copies, before.writing))
             .unwrap_or_default();
@@ -100,7 +100,7 @@ impl Snapshots {
     fn advance_staging(&mut self, cx: &mut Context<'_>, flushes: &mut FlushQueue, shard: ShardId) {
         let staging = self.staging.get_mut(&shard).expect("a snapshot is being received");
         let replica = &cx.replicas.slots[&shard];
-        if !matches!(staging.step, Step::Tick(tick) if tick <= cx.env.ticks) {
+        if !matches!(staging.step, StagingStep::Tick(tick) if tick <= cx.env.ticks) {
             return;
         }
         if cx.replicas.shards.indexes(shard).is_some_and(|indexes| staging.index <= indexes.commit) {
@@ -109,7 +109,7 @@ impl Snapshots {
         }
         if staging.is_file_complete() {
             let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing else { return };
-            staging.step = Step::Busy;
+            staging.step = StagingStep::Busy;
             return cx.actions.push(Action::Receive { file, partition, batches: Vec::new(), is_last: true });
         }
         let missing =
@@ -117,7 +117,7 @@ impl Snapshots {
         let Some(missing) = missing.copied() else {
             if replica.slot.has_records_in_log() {
                 // The snapshot replaces the log, so records in the log are moved to a sorted file first.
-                staging.step = Step::Tick(cx.env.ticks + 1);
+                staging.step = StagingStep::Tick(cx.env.ticks + 1);
                 flushes.request(vec![shard]);
                 return flushes.start_next_flush(cx);
             }
@@ -125,10 +125,10 @@ impl Snapshots {
         };
         // The budget of this tick is used up.
         if self.budget_bytes == 0 {
-            staging.step = Step::Tick(cx.env.ticks + 1);
+            staging.step = StagingStep::Tick(cx.env.ticks + 1);
             return;
         }
-        staging.step = Step::Busy;
+        staging.step = StagingStep::Busy;
         self.budget_bytes = self.budget_bytes.saturating_sub(cx.env.config.fetch_bytes.into());
         let MissingRecords { partition, from, end } = missing;
         let request = Request::FetchRecords { node: staging.from, shard, partition, from, end };
@@ -146,7 +146,7 @@ impl Snapshots {
         result: Result<Answer, Error>,
     ) {
         let Some(staging) = self.staging.get_mut(&shard) else { return };
-        staging.step = Step::Tick(cx.env.ticks);
+        staging.step = StagingStep::Tick(cx.env.ticks);
         let Some(missing) = staging.missing.front().copied() else {
             return self.advance_staging(cx, flushes, shard);
         };
@@ -159,7 +159,7 @@ impl Snapshots {
             Ok(Answer::Pulled { batches, .. }) => (batches, None),
             Ok(Answer::CompactedRecords { batches, marks }) => (batches, Some(marks)),
             _ => {
-                staging.step = Step::Tick(cx.env.ticks + RETRY_TICKS);
+                staging.step = StagingStep::Tick(cx.env.ticks + RETRY_TICKS);
                 return;
             }
         };
@@ -171,7 +171,7 @@ impl Snapshots {
         };
         if !staging.lists_aborted(partition, marks.unwrap_or_default().of_part(chunk.first).cleared) {
             // The sender has lost its last compaction in a crash, and repeats it.
-            staging.step = Step::Tick(cx.env.ticks + RETRY_TICKS);
+            staging.step = StagingStep::Tick(cx.env.ticks + RETRY_TICKS);
             return;
         }
         let SlotReplica { replica, slot: own, .. } = &cx.replicas.slots[&shard];
@@ -198,7 +198,7 @@ impl Snapshots {
             }
             _ => writing.chunks.push((partition, Chunk { location, ..chunk })),
         }
-        staging.step = Step::Busy;
+        staging.step = StagingStep::Busy;
         cx.actions.push(Action::Receive { file: writing.file, partition, batches, is_last: false });
     }
 
@@ -217,7 +217,7 @@ impl Snapshots {
             // The installation was cancelled.
             return cx.actions.push(Action::RemoveFiles(vec![file]));
         };
-        staging.step = Step::Tick(ticks);
+        staging.step = StagingStep::Tick(ticks);
         match result {
             Ok(None) => {}
             Ok(Some(meta)) => {
@@ -234,7 +234,7 @@ impl Snapshots {
                 staging.writing = None;
                 staging.is_full = error == ReceiveError::Full;
                 staging.step =
-                    Step::Tick(ticks + if staging.is_full { FULL_DISK_TICKS } else { RETRY_TICKS });
+                    StagingStep::Tick(ticks + if staging.is_full { FULL_DISK_TICKS } else { RETRY_TICKS });
                 if let Some(replica) = cx.replicas.slots.get(&shard) {
                     staging.find_missing(&replica.slot);
                 }

@@ -44,7 +44,7 @@ pub(crate) struct Staging {
     pub copies: Copies,
     /// The incomplete file.
     pub writing: Option<IncompleteFile>,
-    pub step: Step,
+    pub step: StagingStep,
     /// The start of the last request for records.
     pub requested: Option<(PartitionId, u64)>,
     /// Whether the disk had no space for the records.
@@ -64,7 +64,7 @@ pub(crate) struct Copies {
 
 /// When to continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum StagingStep {
     /// After the response of the sender or the disk.
     Busy,
     /// At this tick.

@@ -8,7 +8,7 @@ use hcube_core::tree::CollectTree as _;
 
 use super::Kernel;
 use super::calls::call::{Call, CallId, CallState};
-use super::notice::Notice;
+use super::notice::PeerNotice;
 use super::replicas::{Leadership, PendingCommit};
 use crate::command::SlotCommand;
 use crate::request::{Answer, Error, TopicInfo};
@@ -33,7 +33,7 @@ impl Kernel {
         let due: Vec<CallId> = due.map(|(_, id)| id).collect();
         if leadership.applied(entry.term) {
             leadership.ready_ms = self.env.now.mono_ms;
-            self.notices.push_back(Notice::Elected(shard));
+            self.notices.push_back(PeerNotice::Elected(shard));
             self.context().retry_parked(Some(shard));
         }
         due.into_iter().for_each(|id| self.confirmed(shard, id));
@@ -59,7 +59,7 @@ impl Kernel {
             Ok(Effect::Access { version }) => Ok(Answer::Access { version }),
             Ok(Effect::Topic(topic)) => {
                 if deletes {
-                    self.notices.push_back(Notice::TopicsDeleted);
+                    self.notices.push_back(PeerNotice::TopicsDeleted);
                     self.context().retry_parked(None);
                 }
                 Ok(Answer::Topic(TopicInfo::from(&topic)))
@@ -85,7 +85,7 @@ impl Kernel {
         if let SlotCommand::Publish { partition, base_offset, .. } = &command {
             replica.leadership.proposals.batch_applied(*partition, *base_offset);
         }
-        self.notices.push_back(Notice::Applied { shard, index: entry.index, term: entry.term, command });
+        self.notices.push_back(PeerNotice::Applied { shard, index: entry.index, term: entry.term, command });
         match applied {
             Applied::NotOpen => Err(Error::UnknownTopic),
             Applied::Publisher(publisher) => Ok(Answer::Publisher(publisher)),
@@ -112,7 +112,7 @@ impl Kernel {
                 // Another leader has discarded the call's entry, so a retry is safe.
                 _ if term != entry.term => self.context().park(call),
                 Ok(Answer::Transaction(answer)) => {
-                    self.notices.push_back(Notice::Decided { shard, call, answer })
+                    self.notices.push_back(PeerNotice::Decided { shard, call, answer })
                 }
                 result => self.context().finish(call, result),
             }
@@ -127,7 +127,7 @@ impl Kernel {
         if shard == ShardId::META {
             let meta = Meta::decode(restored.data.state).expect("the leader sent valid metadata");
             self.env.meta = std::sync::Arc::new(meta);
-            self.notices.push_back(Notice::TopicsDeleted);
+            self.notices.push_back(PeerNotice::TopicsDeleted);
             return;
         }
         let state_id = self.replicas.next_state_id();
@@ -141,7 +141,7 @@ impl Kernel {
         replica.state_bytes = restored.data.state.len();
 
         replica.state_id = state_id;
-        self.notices.push_back(Notice::Restored { shard, unused });
+        self.notices.push_back(PeerNotice::Restored { shard, unused });
     }
 
     /// Handles a change of the term, the leader or the role of the local replica.
@@ -163,7 +163,7 @@ impl Kernel {
         if !std::mem::replace(leadership, Leadership { term, ..Leadership::default() }).ready {
             return;
         }
-        self.notices.push_back(Notice::Resigned(shard));
+        self.notices.push_back(PeerNotice::Resigned(shard));
         for id in self.calls.find_all(|call| {
             call.origin.leader() == Some(shard) || call.request.shard(&self.env.meta) == shard
         }) {
@@ -214,6 +214,6 @@ impl Kernel {
         let leadership =
             self.replicas.leadership_mut(shard).expect("a confirmation ends with its leadership");
         leadership.confirmed_ms = leadership.confirmed_ms.max(Some(call.confirming_ms));
-        self.notices.push_back(Notice::Confirmed { shard, call: id });
+        self.notices.push_back(PeerNotice::Confirmed { shard, call: id });
     }
 }

@@ -1,4 +1,4 @@
-//! What a component borrows from the kernel. No function here runs a component: it queues a call or a [`Notice`].
+//! What a component borrows from the kernel. No function here runs a component: it queues a call or a [`PeerNotice`].
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use hcube_core::rng::Rng;
 use super::calls::Calls;
 use super::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use super::environment::Environment;
-use super::notice::Notice;
+use super::notice::PeerNotice;
 use super::replicas::{PendingCommit, Replicas};
 use crate::frame::{ForwardedResponse, FrameFormat};
 use crate::request::{Answer, Error, Reply, Request};
@@ -24,7 +24,7 @@ pub(crate) struct Context<'k> {
     pub calls: &'k mut Calls,
     pub rng: &'k mut Rng,
     pub actions: &'k mut Vec<Action>,
-    pub(in crate::kernel) notices: &'k mut VecDeque<Notice>,
+    pub(in crate::kernel) notices: &'k mut VecDeque<PeerNotice>,
 }
 
 impl Context<'_> {
@@ -63,7 +63,7 @@ impl Context<'_> {
                 let frame = Frame::Response(ForwardedResponse { id, result, path, format });
                 self.actions.push(Action::Send { to, frame });
             }
-            origin => self.notices.push_back(Notice::Answered { origin, result: Box::new(result) }),
+            origin => self.notices.push_back(PeerNotice::Answered { origin, result: Box::new(result) }),
         }
     }
 
@@ -81,7 +81,7 @@ impl Context<'_> {
         if let Request::Pull(pull) = &call.request
             && (call.state == CallState::Record || call.poll.is_some())
         {
-            self.notices.push_back(Notice::PollEnded {
+            self.notices.push_back(PeerNotice::PollEnded {
                 call: id,
                 partition: (pull.topic.id, pull.partition),
                 key: call.poll,
@@ -129,7 +129,7 @@ impl Context<'_> {
         }
     }
 
-    /// Sends a request of a component. [`Notice::Answered`] has the result.
+    /// Sends a request of a component. [`PeerNotice::Answered`] has the result.
     pub fn call(&mut self, origin: Origin, request: Request, timeout_ms: u64) {
         self.start_call(Call::new(
             origin,

@@ -8,7 +8,7 @@ use hcube_core::meta::{Founder, Meta, genesis};
 use hcube_log::{LogPosition, Op, RecoveredShard, Recovery};
 
 use super::Kernel;
-use super::notice::Notice;
+use super::notice::PeerNotice;
 use crate::{Config, Now, start};
 
 /// The metadata of a new cluster with two slots.
@@ -66,7 +66,7 @@ impl Kernel {
     }
 
     /// Commits and applies all proposals. Returns the notices.
-    pub fn commit(&mut self) -> Vec<Notice> {
+    pub fn commit(&mut self) -> Vec<PeerNotice> {
         loop {
             let ready = self.replicas.shards.ready();
             if ready.is_empty() {

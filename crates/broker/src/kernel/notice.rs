@@ -10,7 +10,7 @@ use crate::transaction::TransactionAnswer;
 
 /// The kernel queues notices, and [`crate::Peer`] delivers each to all components before it serves the next call.
 #[derive(Debug)]
-pub(crate) enum Notice {
+pub(crate) enum PeerNotice {
     Tick,
     /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions.
     Review,
@@ -63,7 +63,7 @@ pub(crate) enum Notice {
     },
 }
 
-impl Notice {
+impl PeerNotice {
     /// The shard whose leader it concerns, if there is exactly one.
     pub fn shard(&self) -> Option<ShardId> {
         match self {

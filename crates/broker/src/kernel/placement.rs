@@ -9,7 +9,7 @@ use hcube_core::meta::Placement;
 use hcube_log::Base;
 
 use super::Kernel;
-use super::notice::Notice;
+use super::notice::PeerNotice;
 use super::replicas::SlotReplica;
 use crate::slot::SlotStateMachine;
 use crate::start::{GENESIS_INDEX, GENESIS_TERM};
@@ -136,14 +136,14 @@ impl Kernel {
         self.replicas.shards.destroy(shard);
         let Some(replica) = self.replicas.slots.remove(&shard) else { return };
         self.abandon_commits(shard);
-        self.notices.push_back(Notice::Destroyed { shard, unused: replica.files.into_keys().collect() });
+        self.notices.push_back(PeerNotice::Destroyed { shard, unused: replica.files.into_keys().collect() });
         self.context().retry_parked(Some(shard));
     }
 
     /// Call it when all committed entries are applied, so that leaders continue from the newest placement.
     pub fn follow_placement(&mut self) {
         self.reconcile_replicas();
-        self.notices.extend(std::mem::take(&mut self.configured).into_iter().map(Notice::Configured));
+        self.notices.extend(std::mem::take(&mut self.configured).into_iter().map(PeerNotice::Configured));
     }
 }
 

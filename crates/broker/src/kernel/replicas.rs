@@ -40,7 +40,7 @@ pub(crate) struct Leadership {
     pub ready_ms: u64,
     /// The monotonic time at which the last successful confirmation of the leadership began, in milliseconds.
     pub confirmed_ms: Option<u64>,
-    /// From the last [`Notice::Review`](super::notice::Notice::Review).
+    /// From the last [`PeerNotice::Review`](super::notice::PeerNotice::Review).
     pub retention_time: Option<DecisionTime>,
     /// Those of earlier terms are applied or discarded before the leader is ready.
     pub proposals: Proposals,

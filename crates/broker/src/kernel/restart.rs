@@ -14,7 +14,7 @@ use super::Kernel;
 use super::calls::Calls;
 use super::clock::Clocks;
 use super::environment::Environment;
-use super::notice::Notice;
+use super::notice::PeerNotice;
 use super::replicas::{Replicas, SlotReplica};
 use crate::command::SlotCommand;
 use crate::slot::SlotStateMachine;
@@ -50,7 +50,7 @@ impl Kernel {
             let Some(placement) = meta.placement_of(shard) else { continue };
             if damaged.contains(&shard) {
                 shards.write_tombstone(shard, recovered.replica);
-                notices.push_back(Notice::Destroyed {
+                notices.push_back(PeerNotice::Destroyed {
                     shard,
                     unused: recovered.base.files.iter().map(|file| file.id).collect(),
                 });

@@ -38,7 +38,7 @@ pub(crate) enum LeaderStep {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StepOutcome {
+pub(crate) enum CallProgress {
     /// The request is in the log, or answered.
     Accepted,
     Waits,
@@ -46,18 +46,18 @@ pub(crate) enum StepOutcome {
 }
 
 impl Context<'_> {
-    pub fn take_leader_step(&mut self, id: CallId, shard: ShardId, step: LeaderStep) -> StepOutcome {
+    pub fn take_leader_step(&mut self, id: CallId, shard: ShardId, step: LeaderStep) -> CallProgress {
         let (proposed, answer) = match step {
             LeaderStep::Answer(answer) => {
                 self.finish(id, Ok(answer));
-                return StepOutcome::Accepted;
+                return CallProgress::Accepted;
             }
             LeaderStep::Confirm => {
                 self.confirm(id, shard);
-                return StepOutcome::Waits;
+                return CallProgress::Waits;
             }
             LeaderStep::First(command) => match self.replicas.propose_command(shard, &command, None) {
-                Ok(_) => return StepOutcome::DecideAgain,
+                Ok(_) => return CallProgress::DecideAgain,
                 Err(error) => (Err(error), None),
             },
             LeaderStep::Propose(command) => (self.replicas.propose_command(shard, &command, None), None),
@@ -66,7 +66,7 @@ impl Context<'_> {
                 let proposed = self.replicas.propose_command(shard, &command, Some(&batch));
                 if proposed.is_ok() && failpoints::is_enabled(Failpoint::AcknowledgedWhenProposed) {
                     self.finish(id, Ok(answer));
-                    return StepOutcome::Accepted;
+                    return CallProgress::Accepted;
                 }
                 (proposed, Some(answer))
             }
@@ -75,12 +75,12 @@ impl Context<'_> {
         match proposed {
             Ok(proposed) => {
                 self.await_commit(id, shard, proposed, answer);
-                StepOutcome::Accepted
+                CallProgress::Accepted
             }
             // The command is not in the log, so a retry is safe.
             Err(_) => {
                 self.park(id);
-                StepOutcome::Waits
+                CallProgress::Waits
             }
         }
     }

@@ -9,7 +9,7 @@ use hcube_core::load::{LoadReport, PartitionLoad, SlotLoad, Traffic};
 use crate::Now;
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 
 /// Measurements in a report, and between two samples.
 pub(crate) const MEASUREMENTS: usize = 6;
@@ -62,13 +62,13 @@ impl LoadMeter {
         sums
     }
 
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match notice {
-            Notice::Tick if cx.env.ticks.is_multiple_of(cx.env.config.load_ticks) => {
+            PeerNotice::Tick if cx.env.ticks.is_multiple_of(cx.env.config.load_ticks) => {
                 self.complete.push_back(std::mem::replace(&mut self.running, Measurement::new(cx.env.now)));
                 self.complete.drain(..self.complete.len().saturating_sub(MEASUREMENTS));
             }
-            Notice::Applied { shard, command: SlotCommand::Publish { partition, batch, .. }, .. }
+            PeerNotice::Applied { shard, command: SlotCommand::Publish { partition, batch, .. }, .. }
                 if cx.replicas.slots[shard].leadership.ready =>
             {
                 self.count(*shard, *partition, batch.len())

@@ -12,7 +12,7 @@ use super::load::MEASUREMENTS;
 use super::reporter::Reporter;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::{Answer, Request};
 
 /// Ticks between two runs of the rebalancer.
@@ -34,16 +34,16 @@ pub(crate) struct Planner {
 }
 
 impl Planner {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match notice {
-            Notice::Tick => {
+            PeerNotice::Tick => {
                 self.rebalance(cx);
                 self.raise_feature_level(cx);
                 if cx.env.ticks.is_multiple_of(cx.env.config.load_ticks) {
                     self.tick_load(cx);
                 }
             }
-            Notice::Answered { origin: Origin::Load(node), result } => {
+            PeerNotice::Answered { origin: Origin::Load(node), result } => {
                 if let Ok(Answer::NodeLoad(report)) = &**result {
                     self.reports.insert(*node, report.clone());
                 }

@@ -10,7 +10,7 @@ use super::conf_step::{ConfAction, ConfView, next_action};
 use super::reporter::Reporter;
 use super::slow_disk::DiskLag;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 
 /// Ticks after which a leader transfers leadership to the preferred leader, if that replica has caught up.
 const LEADER_TRANSFER_TICKS: u64 = 30;
@@ -46,15 +46,15 @@ pub(crate) struct Steering {
 }
 
 impl Steering {
-    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         match notice {
-            Notice::Elected(_) => self.since_tick = cx.env.ticks,
-            Notice::Tick => {
+            PeerNotice::Elected(_) => self.since_tick = cx.env.ticks,
+            PeerNotice::Tick => {
                 self.watch_disk_lag(cx, shard);
                 self.transfer_to_preferred(cx, shard);
                 self.step_configuration(cx, shard);
             }
-            Notice::Configured(_) => self.step_configuration(cx, shard),
+            PeerNotice::Configured(_) => self.step_configuration(cx, shard),
             _ => {}
         }
     }

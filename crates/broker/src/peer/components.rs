@@ -9,8 +9,8 @@ use crate::files::Files;
 use crate::hosted::Hosted;
 use crate::kernel::Kernel;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
-use crate::membership::Membership;
+use crate::kernel::notice::PeerNotice;
+use crate::membership::OwnMembership;
 use crate::membership::load::LoadMeter;
 use crate::membership::planner::Planner;
 use crate::membership::steering::Steering;
@@ -26,9 +26,9 @@ pub(crate) struct Components {
     pub reads: Reads,
     pub files: Files,
     pub hosted: Hosted,
-    pub membership: Membership,
+    pub membership: OwnMembership,
     pub load: LoadMeter,
-    /// Leaders exist from [`Notice::Elected`] to [`Notice::Resigned`].
+    /// Leaders exist from [`PeerNotice::Elected`] to [`PeerNotice::Resigned`].
     pub leaders: BTreeMap<ShardId, SlotLeader>,
     metadata_leader: Option<(Steering, Planner)>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct SlotLeader {
 }
 
 impl SlotLeader {
-    fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         self.steering.notice(cx, shard, notice);
         self.publishes.notice(cx, shard, notice);
         self.queues.notice(cx, shard, notice);
@@ -60,7 +60,7 @@ impl Components {
             reads: Reads::default(),
             files: Files::new(kernel.replicas.slots.keys().copied()),
             hosted: Hosted::new(kafka_groups_topic()),
-            membership: Membership::default(),
+            membership: OwnMembership::default(),
             load: LoadMeter::new(kernel.env.now),
             leaders: BTreeMap::new(),
             metadata_leader: None,
@@ -72,14 +72,14 @@ impl Components {
     }
 
     /// Passes a notice to all components.
-    pub fn broadcast(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn broadcast(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match *notice {
-            Notice::Elected(ShardId::META) => self.metadata_leader = Some(Default::default()),
-            Notice::Resigned(ShardId::META) => self.metadata_leader = None,
-            Notice::Elected(shard) => {
+            PeerNotice::Elected(ShardId::META) => self.metadata_leader = Some(Default::default()),
+            PeerNotice::Resigned(ShardId::META) => self.metadata_leader = None,
+            PeerNotice::Elected(shard) => {
                 assert!(self.leaders.insert(shard, SlotLeader::default()).is_none(), "elected twice")
             }
-            Notice::Resigned(shard) => {
+            PeerNotice::Resigned(shard) => {
                 assert!(self.leaders.remove(&shard).is_some(), "only a leader resigns")
             }
             _ => {}
@@ -90,7 +90,7 @@ impl Components {
         self.membership.notice(cx, notice);
         self.load.notice(cx, notice);
         match notice {
-            Notice::Tick | Notice::Review | Notice::TopicsDeleted => {
+            PeerNotice::Tick | PeerNotice::Review | PeerNotice::TopicsDeleted => {
                 // Raft may have ended a leadership that the kernel has not reported yet.
                 let led: Vec<_> =
                     cx.replicas.shards.ids().filter(|shard| cx.replicas.is_ready_leader(*shard)).collect();
@@ -101,7 +101,7 @@ impl Components {
         self.files.notice(cx, notice);
     }
 
-    fn notify_leader(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    fn notify_leader(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         if cx.replicas.leadership(shard).is_none_or(|leadership| !leadership.ready) {
             // The notice of its end is still in the queue.
             return;

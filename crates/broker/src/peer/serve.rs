@@ -8,8 +8,8 @@ use crate::command::SlotCommand;
 use crate::files::retention::purge_step;
 use crate::kernel::calls::call::{Blocked, CallId, CallState};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
-use crate::kernel::step::{LeaderStep, StepOutcome};
+use crate::kernel::notice::PeerNotice;
+use crate::kernel::step::{CallProgress, LeaderStep};
 use crate::membership::changes::metadata_step;
 use crate::membership::force_recovery::{force_metadata, metadata_status};
 use crate::membership::replicas::slot_statuses;
@@ -18,7 +18,7 @@ use crate::queues::consume_step;
 use crate::queues::position::{describe_group, group_summaries};
 use crate::reads::copies::fetch_records;
 use crate::reads::describe::describe_state;
-use crate::request::{Answer, Error, Request, Route};
+use crate::request::{Answer, Error, Request, ServedBy};
 use crate::transactions::coordination::{list_transactions, query_transaction};
 use crate::transactions::participation::end_step;
 
@@ -26,9 +26,9 @@ impl Components {
     /// Serves a call on this peer.
     pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         match cx.calls[id].request.properties().route {
-            Route::Node(_) => self.serve_on_node(cx, id, shard),
-            Route::AnyReplica => self.reads.pull(cx, id, shard),
-            Route::Leader => loop {
+            ServedBy::Node(_) => self.serve_on_node(cx, id, shard),
+            ServedBy::AnyReplica => self.reads.pull(cx, id, shard),
+            ServedBy::Leader => loop {
                 let order = cx.calls[id].order;
                 let outcome = match self.leader_step(cx, id, shard) {
                     Ok(Some(step)) => cx.take_leader_step(id, shard, step),
@@ -36,8 +36,8 @@ impl Components {
                     Err(blocked) => return cx.blocked(id, blocked),
                 };
                 match (outcome, order) {
-                    (StepOutcome::DecideAgain, _) => {}
-                    (StepOutcome::Accepted, Some(order)) if shard != ShardId::META => {
+                    (CallProgress::DecideAgain, _) => {}
+                    (CallProgress::Accepted, Some(order)) if shard != ShardId::META => {
                         return self.leader(shard).publishes.accept_attempt(&order);
                     }
                     _ => return,
@@ -257,18 +257,18 @@ impl Components {
     }
 
     /// Passes a notice about a call to the component that serves it, and any other one to all.
-    pub fn deliver(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn deliver(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match *notice {
-            Notice::Confirmed { shard, call } => {
+            PeerNotice::Confirmed { shard, call } => {
                 // Raft confirms a call twice if it has asked twice.
                 if cx.calls.get(call).is_some_and(|call| call.state == CallState::ReadIndex) {
                     self.serve_confirmed(cx, call, shard);
                 }
             }
-            Notice::Decided { shard, call, answer } if self.leaders.contains_key(&shard) => {
+            PeerNotice::Decided { shard, call, answer } if self.leaders.contains_key(&shard) => {
                 self.leader(shard).coordination.delay_transaction_answer(cx, shard, call, answer)
             }
-            Notice::Decided { call, answer, .. } => cx.finish(call, Ok(Answer::Transaction(answer))),
+            PeerNotice::Decided { call, answer, .. } => cx.finish(call, Ok(Answer::Transaction(answer))),
             _ => self.broadcast(cx, notice),
         }
     }

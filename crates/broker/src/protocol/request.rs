@@ -34,7 +34,7 @@ use crate::transaction::{
 pub use answer::{Answer, FromAnswer, StoredBatch};
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
-pub use properties::{RequestProperties, Route};
+pub use properties::{RequestProperties, ServedBy};
 pub use status::{CompactionStatus, DiskSpace, DiskStatus, ReplicaStatus, SlotStatus};
 pub use topic::{TopicInfo, TopicRef};
 pub use transactional::TransactionalPublish;

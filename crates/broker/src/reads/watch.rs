@@ -8,7 +8,7 @@ use super::probe::{LocalRecords, ProbeMode, probe};
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::request::{Pull, StartPosition, TopicRef};
 use crate::transaction::Isolation;
 use crate::{Action, Request, RequestId};
@@ -116,17 +116,17 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match notice {
-            Notice::Applied { command: SlotCommand::Publish { partition, .. }, .. }
+            PeerNotice::Applied { command: SlotCommand::Publish { partition, .. }, .. }
                 if !self.by_id.is_empty() =>
             {
                 self.appended.insert(*partition);
             }
-            Notice::Resigned(_) | Notice::Restored { .. } | Notice::Destroyed { .. } => {
+            PeerNotice::Resigned(_) | PeerNotice::Restored { .. } | PeerNotice::Destroyed { .. } => {
                 self.is_outdated = true
             }
-            Notice::Answered { origin: Origin::Watches(shard), result } => {
+            PeerNotice::Answered { origin: Origin::Watches(shard), result } => {
                 for id in self.confirming.remove(shard).expect("watches have asked") {
                     let watch = self.by_id.get_mut(&id).expect("a watch outlasts its confirmations");
                     watch.unconfirmed -= 1;

@@ -1,5 +1,7 @@
 //! State of one partition: offsets, producers, consumer groups, and the locations of its records on this replica.
 
+mod chunk_rows;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -59,7 +61,7 @@ pub struct PartitionState {
     timestamp_ms: u64,
     producers: Producers,
     groups: BTreeMap<ConsumerGroupId, GroupProgress>,
-    #[serde(with = "super::snapshot::chunks")]
+    #[serde(with = "chunk_rows")]
     chunks: VecDeque<Chunk>,
     /// Encoded by [`super::snapshot`], if there is any.
     #[serde(skip)]

@@ -15,7 +15,7 @@ use super::{CALL_TIMEOUT_MS, check_share};
 use crate::command::SlotCommand;
 use crate::kernel::calls::call::{Blocked, CallId, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::step::LeaderStep;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{TransactionalIdState, TransactionalIds};
@@ -71,16 +71,16 @@ pub(crate) struct Coordination {
 }
 
 impl Coordination {
-    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         match notice {
-            Notice::Elected(_) => self.resume_transactions(cx, shard),
-            Notice::Tick => self.tick_transactions(cx),
-            Notice::Review => forget_idle_ids(cx, shard),
-            Notice::Applied {
+            PeerNotice::Elected(_) => self.resume_transactions(cx, shard),
+            PeerNotice::Tick => self.tick_transactions(cx),
+            PeerNotice::Review => forget_idle_ids(cx, shard),
+            PeerNotice::Applied {
                 command: SlotCommand::Transaction(TransactionCommand::Change { id, .. }),
                 ..
             } => self.advance_transaction(cx, &(shard, id.clone())),
-            Notice::Answered { origin: Origin::Coordination(_, number), result } => {
+            PeerNotice::Answered { origin: Origin::Coordination(_, number), result } => {
                 let end = self.deliveries.remove(number).expect("calls end with their leader");
                 self.outcome_delivered(cx, shard, end, result.is_ok());
             }

@@ -15,7 +15,7 @@ use crate::command::{PartitionId, SlotCommand};
 use crate::held;
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::kernel::notice::Notice;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::proposals::PublishDecision;
 use crate::kernel::replicas::SlotReplica;
 use crate::kernel::step::LeaderStep;
@@ -89,21 +89,22 @@ impl Participation {
         }
     }
 
-    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &Notice) {
+    pub fn notice(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {
         match notice {
-            Notice::Review => self.ask_about_open_transactions(cx, shard),
-            Notice::Applied {
-                command: SlotCommand::Transaction(TransactionCommand::Change { .. }), ..
+            PeerNotice::Review => self.ask_about_open_transactions(cx, shard),
+            PeerNotice::Applied {
+                command: SlotCommand::Transaction(TransactionCommand::Change { .. }),
+                ..
             } => {}
             // An end waits for the records that are being held.
-            Notice::Applied { command: SlotCommand::Transaction(_), .. } => cx.retry_parked(Some(shard)),
+            PeerNotice::Applied { command: SlotCommand::Transaction(_), .. } => cx.retry_parked(Some(shard)),
             // A batch of the next transaction waits for the marker.
-            Notice::Applied { command: SlotCommand::Publish { mark: Some(mark), .. }, .. }
+            PeerNotice::Applied { command: SlotCommand::Publish { mark: Some(mark), .. }, .. }
                 if matches!(**mark, TransactionMark::End { .. }) =>
             {
                 cx.retry_parked(Some(shard))
             }
-            Notice::Answered { origin: Origin::Participation(_, number), result } => match self
+            PeerNotice::Answered { origin: Origin::Participation(_, number), result } => match self
                 .questions
                 .remove(number)
             {

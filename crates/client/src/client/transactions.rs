@@ -1,7 +1,7 @@
 //! The atomic publish, the administration of transactions, and cuts.
 
 use bytes::Bytes;
-use hcube_api::cut::{Cut, CutRequest};
+use hcube_api::cut::{ConsistentCut, CutRequest};
 use hcube_api::transactions::{AbortOutcome, AbortTransaction, AtomicAck, AtomicQuery, TransactionList};
 use hcube_api::{media, paths};
 use hcube_core::record::Record;
@@ -64,7 +64,7 @@ impl Client {
     ///
     /// # Errors
     /// `forbidden` without the right to subscribe; `not-found` while a peer has an earlier version; see [`Error`].
-    pub async fn cut(&self, topics: &[Name]) -> Result<Cut, Error> {
+    pub async fn cut(&self, topics: &[Name]) -> Result<ConsistentCut, Error> {
         let mut body = CutRequest::default();
         body.topics = topics.to_vec();
         self.execute(&ApiRequest::new(Method::POST, paths::CUT).json(&body).idempotent(true)).await?.json()

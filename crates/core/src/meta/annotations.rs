@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::Meta;
-use super::settings::{CompactionRules, LAG_MAX};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::ids::TopicId;
@@ -18,14 +17,6 @@ impl Meta {
     pub fn annotations(&self, topic: TopicId) -> &Annotations {
         static NONE: Annotations = Annotations::new();
         self.annotations.get(&topic).unwrap_or(&NONE)
-    }
-
-    /// The compacted topics that have a `max.compaction.lag.ms`, with that lag in milliseconds.
-    pub fn compaction_deadlines(&self) -> impl Iterator<Item = (TopicId, u64)> {
-        let limited = self.annotations.iter().filter(|(_, annotations)| annotations.contains_key(LAG_MAX));
-        limited.filter_map(|(topic, annotations)| {
-            Some((*topic, CompactionRules::of(annotations)?.deadline_ms()?))
-        })
     }
 
     pub(super) fn annotate(&mut self, topic: TopicId, annotations: Annotations) {

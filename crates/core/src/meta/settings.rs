@@ -206,6 +206,14 @@ impl TopicUpdate {
 }
 
 impl Meta {
+    /// The compacted topics that have a `max.compaction.lag.ms`, with that lag in milliseconds.
+    pub fn compaction_deadlines(&self) -> impl Iterator<Item = (TopicId, u64)> {
+        let limited = self.annotations.iter().filter(|(_, annotations)| annotations.contains_key(LAG_MAX));
+        limited.filter_map(|(topic, annotations)| {
+            Some((*topic, CompactionRules::of(annotations)?.deadline_ms()?))
+        })
+    }
+
     /// All settings of a topic.
     #[must_use]
     pub fn stored_settings(&self, topic: &Topic) -> StoredSettings {

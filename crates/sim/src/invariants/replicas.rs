@@ -13,13 +13,13 @@ const NAME: &str = "replica ids are never reused";
 
 /// The machine of each replica.
 #[derive(Default)]
-pub(crate) struct Replicas {
+pub(crate) struct SeenReplicas {
     machines: BTreeMap<ReplicaId, usize>,
     /// Replicas whose tombstones are durable.
     destroyed: BTreeSet<ReplicaId>,
 }
 
-impl Replicas {
+impl SeenReplicas {
     pub fn on_start(&mut self, at: usize, recovery: &Recovery) {
         self.destroyed.extend(recovery.tombstones.iter().map(|(_, replica)| *replica));
         // Damaged replicas are listed for inspection, even if they were destroyed.

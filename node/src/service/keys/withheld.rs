@@ -33,8 +33,9 @@ impl WithheldSearch {
             let batch = Batch::parse(stored.batch.clone()).map_err(|error| damaged(&error))?;
             let producer = batch.producer().id;
             let transaction = self.open.iter().position(|open| {
-                open.records
-                    .is_some_and(|records| records.producer == producer && records.first <= stored.base_offset)
+                open.records.is_some_and(|records| {
+                    records.producer == producer && records.first <= stored.base_offset
+                })
             });
             let visited = batch.each_key(|delta, record| {
                 let offset = stored.base_offset + u64::from(delta);

@@ -5,7 +5,7 @@ use http::Method;
 use super::super::endpoint::{ParameterLocation, RequestContent, Route, of};
 use super::super::operation::OperationId;
 use super::{BODY, ROUTING, json_body, json_response, parameter, problems, row};
-use crate::cut::{Cut, CutRequest};
+use crate::cut::{ConsistentCut, CutRequest};
 use crate::error::Code;
 use crate::json::NameSchema;
 use crate::messages::IncomingMessage;
@@ -85,7 +85,7 @@ pub(super) fn rows() -> Vec<Route> {
             description: "For backups. Each transaction is completely inside the cut or outside, with its offsets. Commits to these topics \
                           wait meanwhile, for 5 seconds at most. Pull the messages with `behind_open`.",
             request: json_body(of::<CutRequest>(), false),
-            responses: vec![json_response(200, "The cut.", of::<Cut>())],
+            responses: vec![json_response(200, "The cut.", of::<ConsistentCut>())],
             problems: problems(&[&BODY, &ROUTING]),
             ..row(OperationId::TakeCut, Method::POST, paths::CUT, "Get the ends of some topics at one moment")
         },

@@ -11,7 +11,7 @@ use crate::transaction::{Isolation, TransactionChange};
 
 /// Which peer can handle a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Route {
+pub enum ServedBy {
     /// The leader of the request's shard.
     Leader,
     /// Any replica of the request's shard.
@@ -23,7 +23,7 @@ pub enum Route {
 /// How peers treat a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestProperties {
-    pub route: Route,
+    pub route: ServedBy,
     /// Whether the request changes anything. If its response is lost, the outcome is unknown.
     pub mutates: bool,
     /// Whether a peer may send the request again if the first attempt may have been executed.
@@ -39,7 +39,7 @@ pub struct RequestProperties {
 impl RequestProperties {
     /// The level that the cluster must have before this node accepts the request from a client, or executes its change.
     pub fn cluster_level(&self, node: NodeId) -> u32 {
-        if self.may_be_early || self.route == Route::Node(node) { feature::BASE } else { self.level }
+        if self.may_be_early || self.route == ServedBy::Node(node) { feature::BASE } else { self.level }
     }
 }
 
@@ -58,7 +58,7 @@ impl Request {
             may_be_early,
         };
         let write =
-            |label| RequestProperties { mutates: true, retry_safe: false, ..read(label, Route::Leader) };
+            |label| RequestProperties { mutates: true, retry_safe: false, ..read(label, ServedBy::Leader) };
         let idempotent_write = |label| RequestProperties { retry_safe: true, ..write(label) };
         match self {
             Self::CreateTopic { .. } | Self::PutTopic { is_new: true, .. } => {
@@ -69,7 +69,7 @@ impl Request {
             }
             // The response to a repeated deletion would be `UnknownTopic`.
             Self::DeleteTopic { .. } => write("delete-topic"),
-            Self::FindTopic { .. } => read("find-topic", Route::Leader),
+            Self::FindTopic { .. } => read("find-topic", ServedBy::Leader),
             // Batches of a producer are deduplicated, but the first response may still arrive. Only the publisher may
             // retry.
             Self::Publish { .. } | Self::PublishInTransaction(_) => write("publish"),
@@ -84,17 +84,17 @@ impl Request {
             Self::Transact { .. } => idempotent_write("transact"),
             Self::EndTransaction(_) => idempotent_write("end-transaction"),
             Self::QueryTransaction { .. } | Self::ListTransactions { .. } | Self::OpenTransactions { .. } => {
-                read("describe-transactions", Route::Leader)
+                read("describe-transactions", ServedBy::Leader)
             }
-            Self::Pull(Pull { replica: Some(node), .. }) => read("pull", Route::Node(*node)),
-            Self::Pull(Pull { leader: true, .. }) => read("pull", Route::Leader),
-            Self::Pull(_) => read("pull", Route::AnyReplica),
+            Self::Pull(Pull { replica: Some(node), .. }) => read("pull", ServedBy::Node(*node)),
+            Self::Pull(Pull { leader: true, .. }) => read("pull", ServedBy::Leader),
+            Self::Pull(_) => read("pull", ServedBy::AnyReplica),
             Self::DeleteRecords { .. } => idempotent_write("delete-records"),
-            Self::Describe { .. } => read("describe", Route::Leader),
-            Self::DescribeCompaction { .. } => read("describe-compaction", Route::Leader),
-            Self::TimeIndex { .. } => read("time-index", Route::Leader),
-            Self::PauseCommits { .. } | Self::ResumeCommits { .. } => read("pause-commits", Route::Leader),
-            Self::SlotOffsets { .. } | Self::SlotEnds { .. } => read("slot-offsets", Route::Leader),
+            Self::Describe { .. } => read("describe", ServedBy::Leader),
+            Self::DescribeCompaction { .. } => read("describe-compaction", ServedBy::Leader),
+            Self::TimeIndex { .. } => read("time-index", ServedBy::Leader),
+            Self::PauseCommits { .. } | Self::ResumeCommits { .. } => read("pause-commits", ServedBy::Leader),
+            Self::SlotOffsets { .. } | Self::SlotEnds { .. } => read("slot-offsets", ServedBy::Leader),
             // A retry would take another epoch and fence the first one.
             Self::RegisterPublisher { .. } => write("register-publisher"),
             Self::UnregisterPublisher { .. } => write("unregister-publisher"),
@@ -110,23 +110,25 @@ impl Request {
             }
             // Outcomes count for one lease only, and a repeated `Take` gets the same records.
             Self::Consume(_) => idempotent_write("consume"),
-            Self::DescribeGroup { .. } => read("describe-group", Route::Leader),
-            Self::OpenRuns { .. } => read("open-runs", Route::Leader),
-            Self::NodeLoad { node } => read("node-load", Route::Node(*node)),
-            Self::NodeDisk { node } | Self::NodeCompaction { node } => read("node-disk", Route::Node(*node)),
-            Self::Coordinate { is_read: true, .. } => read("kafka-group", Route::Leader),
+            Self::DescribeGroup { .. } => read("describe-group", ServedBy::Leader),
+            Self::OpenRuns { .. } => read("open-runs", ServedBy::Leader),
+            Self::NodeLoad { node } => read("node-load", ServedBy::Node(*node)),
+            Self::NodeDisk { node } | Self::NodeCompaction { node } => {
+                read("node-disk", ServedBy::Node(*node))
+            }
+            Self::Coordinate { is_read: true, .. } => read("kafka-group", ServedBy::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
-            Self::NodeGroups { node } => read("node-groups", Route::Node(*node)),
-            Self::FetchRecords { node, .. } => read("fetch-records", Route::Node(*node)),
+            Self::NodeGroups { node } => read("node-groups", ServedBy::Node(*node)),
+            Self::FetchRecords { node, .. } => read("fetch-records", ServedBy::Node(*node)),
             Self::Change(Change::Settled { .. } | Change::ReplaceReplica { .. }) => {
                 idempotent_write("change")
             }
             // A late retry could revert a newer change, for example restart a drain that was cancelled.
             Self::Change(_) => write("change"),
-            Self::NodeStatus { node } => read("node-status", Route::Node(*node)),
-            Self::MetadataStatus { node } => read("metadata-status", Route::Node(*node)),
+            Self::NodeStatus { node } => read("node-status", ServedBy::Node(*node)),
+            Self::MetadataStatus { node } => read("metadata-status", ServedBy::Node(*node)),
             Self::ForceMetadata { node, .. } => {
-                RequestProperties { route: Route::Node(*node), ..write("force-metadata") }
+                RequestProperties { route: ServedBy::Node(*node), ..write("force-metadata") }
             }
             // A late retry could revert a newer change, for example unblock an identity again.
             Self::ChangeAccess(_) => write("change-access"),

@@ -149,7 +149,7 @@ fn a_coordinator_alone_aborts_at_the_timeout_and_its_calls_end_with_its_leadersh
     let mut coordination = Coordination::default();
     let slot = id().slot(2);
     let shard = slot.into();
-    let mut run = |kernel: &mut Kernel, notices: Vec<Notice>| {
+    let mut run = |kernel: &mut Kernel, notices: Vec<PeerNotice>| {
         notices.iter().for_each(|notice| coordination.notice(&mut kernel.context(), shard, notice))
     };
     for change in [
@@ -164,7 +164,7 @@ fn a_coordinator_alone_aborts_at_the_timeout_and_its_calls_end_with_its_leadersh
     }
     for (mono_ms, outcomes) in [(0, 0), (499, 0), (500, 1)] {
         kernel.env.now.mono_ms = mono_ms;
-        run(&mut kernel, vec![Notice::Tick]);
+        run(&mut kernel, vec![PeerNotice::Tick]);
         let notices = kernel.commit();
         run(&mut kernel, notices);
         let is_abort = |call: &Call| matches!(&call.request, Request::EndTransaction(end) if !end.commits);
