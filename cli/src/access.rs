@@ -19,7 +19,7 @@ use crate::args::access::BlockArgs;
 use crate::args::{AuthCommand, TokenCommand};
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
-use crate::topic::age_text;
+use crate::topics::topic::age_text;
 
 /// JSON output of `hcube token create`.
 #[derive(Debug, Serialize)]

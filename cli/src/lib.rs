@@ -10,49 +10,27 @@ use hcube_cli_common::exit;
 use hcube_cli_common::output::{Output, StdoutClosed, print_error, with_causes};
 
 mod access;
-mod ack;
 #[cfg_attr(
     not(all(feature = "kubernetes", feature = "top")),
     allow(dead_code, reason = "arguments of commands that are left out")
 )]
 mod args;
-mod backup;
 mod cluster;
-mod completion;
-mod config;
-mod console;
-mod doctor;
-mod explain;
-mod group;
+mod help;
+mod install;
 #[cfg(feature = "kubernetes")]
 mod k8s;
 #[cfg(not(feature = "kubernetes"))]
 #[path = "k8s_absent.rs"]
 mod k8s;
-mod keys;
-mod leaderless;
-mod local;
-mod manual;
-mod node;
-mod publish;
-mod publisher;
-mod pull;
-#[cfg(test)]
-mod reference;
-mod replica;
+mod messages;
 mod rough_time;
-mod server;
-mod stored;
-mod subscribe;
 #[cfg(feature = "top")]
 mod top;
 #[cfg(not(feature = "top"))]
 #[path = "top_absent.rs"]
 mod top;
-mod topic;
-mod transaction;
-mod transfer;
-mod work;
+mod topics;
 
 use args::local::NodeCli;
 use args::tips::add_tip;
@@ -61,7 +39,7 @@ use k8s::PortForward;
 
 /// Runs the command that the arguments of this process name.
 pub fn run_process() -> ExitCode {
-    completion::answer();
+    help::completion::answer();
     let (cli, target) = parse_node_args().unwrap_or_else(parse_args);
     let output = Output::new(cli.global.output);
     let result = run_to_end(cli, target, &output).and_then(|()| output.flush());
@@ -81,7 +59,7 @@ pub fn run_process() -> ExitCode {
                 print_error(format_args!(
                     "find the cause with `hcube doctor`, start the hypercube of this machine with `{}`, or select another one \
                      with --endpoint",
-                    server::start_command()
+                    install::server::start_command()
                 ));
             }
             ExitCode::from(code)
@@ -142,7 +120,7 @@ fn run_to_end(cli: Cli, target: Target, output: &Output) -> anyhow::Result<()> {
         "peers run on Linux only; here, hcube is a client of other machines: use --endpoint, or a Kubernetes context"
     );
     if let Command::Node(command) = cli.command {
-        return node::run(*command);
+        return install::node::run(*command);
     }
     let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
     let result = runtime.block_on(run(cli, target, output));
@@ -162,7 +140,7 @@ async fn run(cli: Cli, target: Target, output: &Output) -> anyhow::Result<()> {
     };
     if matches!(cli.command, Command::Doctor) {
         let kube = Some(&kube).filter(|_| target == Target::Kubernetes);
-        return doctor::run(connected, kube, output).await;
+        return cluster::doctor::run(connected, kube, output).await;
     }
     let (connection, forward) = connected?;
     // These two inject faults, and measure them.
@@ -189,14 +167,14 @@ async fn connect(global: Global, target: Target) -> anyhow::Result<(Connection, 
     let Global { endpoint, ca_file, token_file, kube, .. } = global;
     match target {
         Target::Endpoints => {
-            let local = local::default_dir().filter(|dir| dir.join("url").exists());
-            let dir = local.or_else(server::default_dir);
+            let local = install::local::default_dir().filter(|dir| dir.join("url").exists());
+            let dir = local.or_else(install::server::default_dir);
             let (ca_file, token_file) = (ca_file.as_deref(), token_file.as_deref());
-            let connection = match server::selected_dir() {
+            let connection = match install::server::selected_dir() {
                 Some(dir) => Connection::find(&endpoint, ca_file, token_file, Some(&dir))?,
-                None => config::connection(&endpoint, ca_file, token_file, dir.as_deref())?,
+                None => install::config::connection(&endpoint, ca_file, token_file, dir.as_deref())?,
             };
-            Ok((server::with_administration(connection)?, None))
+            Ok((install::server::with_administration(connection)?, None))
         }
         Target::Kubernetes => {
             let forward = k8s::connect(&kube).await?;
@@ -223,43 +201,43 @@ async fn run_command(
         Command::Demo(args) => hcube_verify::demo::run(args, output).await,
         Command::Local(command) => {
             if matches!(command, LocalCommand::Up(_)) {
-                config::report_saved_endpoint(output);
+                install::config::report_saved_endpoint(output);
             }
-            local::run(command, output).await
+            install::local::run(command, output).await
         }
-        Command::Config(command) => config::run(command, output),
-        Command::Server(command) => server::run(command, output).await,
-        Command::Topic(command) => topic::run(command, connection, forward, output).await,
-        Command::Publish(args) => publish::run(args, connection, output).await,
-        Command::Pull(args) => pull::run(args, &client()?, output).await,
-        Command::Subscribe(args) if args.no_ack => ack::lease(&args, connection, output).await,
-        Command::Subscribe(args) => subscribe::run(args, connection, output).await,
-        Command::Work(args) => work::run(args, connection, output).await,
-        Command::Ack(args) => ack::run(args, &client()?, output).await,
-        Command::Publisher(command) => publisher::run(command, &client()?, output).await,
-        Command::Group(command) => group::run(command, &client()?, output).await,
-        Command::Transaction(command) => transaction::run(command, &client()?, output).await,
-        Command::Get(args) => keys::get(args, connection, output).await,
-        Command::Set(args) => keys::set(args, connection, output).await,
-        Command::Unset(args) => keys::unset(args, connection, output).await,
-        Command::Backup(args) => backup::run(args, connection, output).await,
-        Command::Restore(args) => backup::restore::run(args, connection, output).await,
-        Command::Replica(command) => replica::run(command, &client()?, output).await,
+        Command::Config(command) => install::config::run(command, output),
+        Command::Server(command) => install::server::run(command, output).await,
+        Command::Topic(command) => topics::topic::run(command, connection, forward, output).await,
+        Command::Publish(args) => messages::publish::run(args, connection, output).await,
+        Command::Pull(args) => messages::pull::run(args, &client()?, output).await,
+        Command::Subscribe(args) if args.no_ack => messages::ack::lease(&args, connection, output).await,
+        Command::Subscribe(args) => messages::subscribe::run(args, connection, output).await,
+        Command::Work(args) => messages::work::run(args, connection, output).await,
+        Command::Ack(args) => messages::ack::run(args, &client()?, output).await,
+        Command::Publisher(command) => messages::publisher::run(command, &client()?, output).await,
+        Command::Group(command) => topics::group::run(command, &client()?, output).await,
+        Command::Transaction(command) => topics::transaction::run(command, &client()?, output).await,
+        Command::Get(args) => messages::keys::get(args, connection, output).await,
+        Command::Set(args) => messages::keys::set(args, connection, output).await,
+        Command::Unset(args) => messages::keys::unset(args, connection, output).await,
+        Command::Backup(args) => topics::backup::run(args, connection, output).await,
+        Command::Restore(args) => topics::backup::restore::run(args, connection, output).await,
+        Command::Replica(command) => cluster::replica::run(command, &client()?, output).await,
         Command::Route(args) => cluster::route(args, &client()?, output).await,
         Command::Cluster(command) => cluster::run(command, connection, forward, output).await,
         Command::Top(args) => top::run(args, connection, output).await,
-        Command::Console(args) => console::run(args, connection, output).await,
+        Command::Console(args) => cluster::console::run(args, connection, output).await,
         Command::Token(command) => access::token(command, connection, forward, output).await,
         Command::Auth(command) => access::auth(command, connection, forward, output).await,
         Command::Block(args) => access::set_blocked(args, true, connection, forward, output).await,
         Command::Unblock(args) => access::set_blocked(args, false, connection, forward, output).await,
         Command::Verify(args) => hcube_verify::verify::run(args, connection, output).await,
         Command::Bench(args) => hcube_verify::bench::run(args, connection, output).await,
-        Command::Explain { code } => explain::run(code.as_deref(), output),
+        Command::Explain { code } => help::explain::run(code.as_deref(), output),
         Command::K8s(_) | Command::Doctor => unreachable!("handled by `run`"),
         Command::Short(_) => unreachable!("expanded by `parse_args`"),
-        Command::Completions { shell } => completion::print_script(shell, output),
-        Command::Manual { dir } => manual::write(&dir),
+        Command::Completions { shell } => help::completion::print_script(shell, output),
+        Command::Manual { dir } => help::manual::write(&dir),
         Command::Node(_) => unreachable!("handled by `run_to_end`"),
     }
 }

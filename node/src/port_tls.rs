@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::Node;
 use crate::blocking_task::spawn_blocking;
-use crate::service::phase::closed;
+use crate::service::cluster::phase::closed;
 use crate::service::{AccessConfig, Service};
 
 /// How often the files with certificates are read again. Kubernetes replaces them when a Secret changes.

@@ -17,11 +17,13 @@ use self::listener::Listener;
 use crate::Node;
 use crate::http::{AppState, Hosts, router};
 use crate::port_tls::PortTls;
-use crate::service::admission::Senders;
-use crate::service::phase::{self, Phase};
-use crate::service::{Service, kafka_lag, ready};
+use crate::service::Service;
+use crate::service::access::admission::Senders;
+use crate::service::cluster::phase::{self, Phase};
+use crate::service::cluster::ready;
+use crate::service::kafka_groups::kafka_lag;
 
-pub use crate::service::shared_hosts::SharedHost;
+pub use crate::service::cluster::shared_hosts::SharedHost;
 pub use crate::service::{AccessConfig, Config};
 
 /// How long a graceful shutdown waits for requests in flight.

@@ -1,46 +1,18 @@
 //! What a peer does for its clients, whatever their protocol: rights, limits, reading and appending.
 
-pub(crate) mod admission;
-pub(crate) mod append;
-pub(crate) mod atomic;
-pub(crate) mod audit;
-pub(crate) mod blocking;
+pub(crate) mod access;
 pub(crate) mod broker;
-pub(crate) mod caller;
-pub(crate) mod clients;
-pub(crate) mod cluster_view;
-pub(crate) mod compaction;
-pub(crate) mod connection;
-pub(crate) mod cut;
-pub(crate) mod ending;
+pub(crate) mod cluster;
 pub(crate) mod error;
-pub(crate) mod feed;
 pub(crate) mod groups;
-pub(crate) mod kafka_commits;
 pub(crate) mod kafka_groups;
-pub(crate) mod kafka_lag;
-pub(crate) mod kafka_reads;
-pub(crate) mod key_layout;
-pub(crate) mod keys;
 pub(crate) mod limits;
-pub(crate) mod member_status;
-pub(crate) mod memory;
-pub(crate) mod phase;
-pub(crate) mod plan_cache;
-pub(crate) mod rates;
-pub(crate) mod read_cache;
-pub(crate) mod reader;
-pub(crate) mod ready;
-pub(crate) mod reported_leaders;
-pub(crate) mod response_memory;
-pub(crate) mod shared_hosts;
-pub(crate) mod subscription;
+pub(crate) mod publish;
+pub(crate) mod reads;
 #[cfg(test)]
 pub(crate) mod tests;
-pub(crate) mod topic_settings;
 pub(crate) mod topics;
 pub(crate) mod transactions;
-pub(crate) mod whole_view;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -54,20 +26,20 @@ use tokio::sync::{Semaphore, watch};
 use crate::Node;
 use crate::auth::IssuerConfig;
 use crate::memory_shares as shares;
-use append::RoundRobin;
-use audit::AuditLog;
-use caller::AccessControl;
-use clients::ClientRegistry;
-use feed::Feeds;
+use access::audit::AuditLog;
+use access::caller::AccessControl;
+use access::clients::ClientRegistry;
+use cluster::phase::Phase;
+use cluster::plan_cache::PlanCache;
+use cluster::ready::Readiness;
+use cluster::shared_hosts::SharedHost;
+use cluster::whole_view::WholeViewCache;
 use groups::availability::GroupRegistry;
-use kafka_reads::KafkaReads;
-use memory::MemoryBudget;
-use phase::Phase;
-use plan_cache::PlanCache;
-use read_cache::ReadCache;
-use ready::Readiness;
-use shared_hosts::SharedHost;
-use whole_view::WholeViewCache;
+use limits::memory::MemoryBudget;
+use publish::append::RoundRobin;
+use reads::feed::Feeds;
+use reads::kafka_reads::KafkaReads;
+use reads::read_cache::ReadCache;
 
 /// Memory of an idle connection with TLS.
 const CONNECTION_BYTES: usize = 40_000;
@@ -199,15 +171,15 @@ pub(crate) struct Service {
     pub readiness: Readiness,
     pub plan_cache: PlanCache,
     pub whole_view: WholeViewCache,
-    pub reported_leaders: reported_leaders::ReportedLeaders,
+    pub reported_leaders: cluster::reported_leaders::ReportedLeaders,
     pub round_robin: RoundRobin,
-    pub atomic_ids: atomic::IdPool,
+    pub atomic_ids: transactions::atomic::IdPool,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
     pub kafka_reads: KafkaReads,
     /// One permit for each byte of Kafka's fetch sessions.
     pub fetch_session_memory: Arc<Semaphore>,
-    pub keys: keys::KeyIndexes,
+    pub keys: reads::keys::KeyIndexes,
     /// For messages that are parsed and stored.
     pub work_memory: MemoryBudget,
     /// Consumer groups that clients pull.
@@ -225,9 +197,9 @@ impl Service {
             readiness: Readiness::default(),
             plan_cache: PlanCache::default(),
             whole_view: WholeViewCache::default(),
-            reported_leaders: reported_leaders::ReportedLeaders::default(),
+            reported_leaders: cluster::reported_leaders::ReportedLeaders::default(),
             round_robin: RoundRobin::default(),
-            atomic_ids: atomic::IdPool::default(),
+            atomic_ids: transactions::atomic::IdPool::default(),
             feeds: Feeds::new(
                 FOLLOWED_PARTITIONS_MAX,
                 shares::FEEDS.beside(shares::CHUNKS, config.chunk_bytes_max),
@@ -237,7 +209,7 @@ impl Service {
             fetch_session_memory: Arc::new(Semaphore::new(
                 shares::FETCH_SESSIONS.beside(shares::RESPONSES, config.response_bytes_max),
             )),
-            keys: keys::KeyIndexes::new(config.key_bytes_max),
+            keys: reads::keys::KeyIndexes::new(config.key_bytes_max),
             work_memory: MemoryBudget::for_requests(
                 shares::WORK.beside(shares::BODIES, config.body_bytes_max),
             ),

@@ -18,8 +18,8 @@ use hcube_core::ids::ClusterId;
 use hcube_local::fleet::pending_slots;
 
 use crate::args::AdminArgs;
+use crate::install::local;
 use crate::k8s::PortForward;
-use crate::local;
 
 /// Interval between status requests while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -20,7 +20,7 @@ use super::tables::{groups_of, rate_text, table_of};
 use super::view::View;
 use super::{cube, table};
 use crate::cluster::summary;
-use crate::group::about;
+use crate::topics::group::about;
 
 /// Smallest height with space around the table.
 const ROOMY: u16 = 12;

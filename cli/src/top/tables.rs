@@ -12,8 +12,8 @@ use super::table::ColumnKind::{Number, Text, Trend};
 use super::table::{ColumnKind, Tone, ToneCell, ViewColumn, ViewRow, ViewTable};
 use super::view::View;
 use crate::cluster::state_name;
-use crate::group::about;
-use crate::topic::{cleanup_text, is_compacted};
+use crate::topics::group::about;
+use crate::topics::topic::{cleanup_text, is_compacted};
 
 /// Returns the table of a view.
 pub fn table_of(view: &View, data: &Measurements) -> ViewTable {

@@ -21,8 +21,8 @@ use super::context::{ConnectionContext, MatchedEndpoint, bearer};
 use super::error::ServeError;
 use super::record::RequestRecord;
 use super::response;
-use crate::service::admission::not_administrator;
-use crate::service::caller::Caller;
+use crate::service::access::admission::not_administrator;
+use crate::service::access::caller::Caller;
 use members::AdminService;
 
 /// Bytes of a request body at most: enough for a bootstrap with 1,000 founders.

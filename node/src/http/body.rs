@@ -21,10 +21,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::content_encoding;
 use super::error::ServeError;
-use crate::service::admission::{ClientConnection, RequestResources};
-use crate::service::connection::ConnectionState;
+use crate::service::access::admission::{ClientConnection, RequestResources};
+use crate::service::access::connection::ConnectionState;
+use crate::service::limits::memory::Reservation;
 use crate::service::limits::{ConnectionRequest, RequestPermit};
-use crate::service::memory::Reservation;
 
 /// A client has this long to send its body, and longer while it sends at least [`BYTES_PER_SECOND_MIN`].
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

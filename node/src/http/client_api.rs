@@ -26,12 +26,12 @@ use super::{
 };
 use crate::Handle;
 use crate::service::Service;
+use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::Caller;
-use crate::service::cluster_view::ClusterView;
+use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::member_status::MemberStates;
+use crate::service::cluster::ready::{self, check_member};
 use crate::service::groups::update_metrics;
-use crate::service::member_status::MemberStates;
-use crate::service::ready::{self, check_member};
 
 /// Size of a form with a token, which is read before its sender is known.
 const FORM_BYTES_MAX: usize = 16 << 10;

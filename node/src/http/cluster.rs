@@ -17,11 +17,11 @@ use http::StatusCode;
 use super::body::Response;
 use super::response;
 use crate::service::Service;
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, BrokerReply, topic_ref};
-use crate::service::caller::TopicAccess;
-use crate::service::cluster_view::ClusterView;
+use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::member_status::MemberStates;
 use crate::service::error::RequestKind;
-use crate::service::member_status::MemberStates;
 
 pub(super) use plan::plan;
 

@@ -24,10 +24,10 @@ use tokio_io_timeout::TimeoutStream;
 use super::body::Http2Body;
 use super::context::{CloseConnection, ConnectionContext};
 use super::response;
-use crate::service::admission::ClientConnection;
-use crate::service::connection::ConnectionState;
+use crate::service::access::admission::ClientConnection;
+use crate::service::access::connection::ConnectionState;
+use crate::service::cluster::phase::{IDLE_BEFORE_CLOSE, Phase};
 use crate::service::error::overloaded;
-use crate::service::phase::{IDLE_BEFORE_CLOSE, Phase};
 use crate::socket::{ReplayStream, WRITE_TIMEOUT};
 
 /// A connection is closed if it has no request for this long after the last one. A proxy must close first, because it would

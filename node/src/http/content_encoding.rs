@@ -10,7 +10,7 @@ use http::header::CONTENT_ENCODING;
 use tokio::sync::Semaphore;
 
 use crate::blocking_task::spawn_blocking;
-use crate::service::memory::Reservation;
+use crate::service::limits::memory::Reservation;
 
 /// The supported encodings, as in the header `Accept-Encoding`.
 const ACCEPTED: &str = "gzip, deflate, zstd";

@@ -16,7 +16,7 @@ use super::body::{self, ReceivedBody, RequestBody};
 use super::error::ServeError;
 use super::record::RequestRecord;
 use crate::service::Service;
-use crate::service::admission::ClientConnection;
+use crate::service::access::admission::ClientConnection;
 use crate::service::broker::BrokerClient;
 use crate::service::limits::{ConnectionRequest, SubscriptionPermit};
 

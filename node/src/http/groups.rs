@@ -15,11 +15,11 @@ use http::StatusCode;
 
 use super::body::Response;
 use super::response;
+use crate::service::access::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::broker::BrokerClient;
-use crate::service::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::error::unknown_topic;
 use crate::service::groups::{GroupClient, put_settings};
-use crate::service::reader::partitions::{End, resolve_offsets};
+use crate::service::reads::reader::partitions::{End, resolve_offsets};
 
 /// `PUT /v1/topics/{topic}/groups/{group}`
 pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> Result<Response, Problem> {

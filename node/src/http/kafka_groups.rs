@@ -10,10 +10,10 @@ use super::body::{RequestBody, Response};
 use super::context::RequestContext;
 use super::error::ServeError;
 use super::response;
+use crate::service::access::caller::SUBSCRIBE;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::SUBSCRIBE;
-use crate::service::kafka_commits;
-use crate::service::kafka_lag::{GroupInTopic, describe_all, describe_available};
+use crate::service::kafka_groups::kafka_commits;
+use crate::service::kafka_groups::kafka_lag::{GroupInTopic, describe_all, describe_available};
 
 /// How long a partial list waits for a leader, in milliseconds.
 const PARTIAL_TIMEOUT_MS: u32 = 2_000;

@@ -17,10 +17,10 @@ use super::context::RequestContext;
 use super::error::ServeError;
 use super::times::Times;
 use super::{publish, response, subscribe};
-use crate::service::append::append_batch;
-use crate::service::caller::{PUBLISH, SUBSCRIBE};
-use crate::service::keys::watch::WatchState;
-use crate::service::reader::TopicReader;
+use crate::service::access::caller::{PUBLISH, SUBSCRIBE};
+use crate::service::publish::append::append_batch;
+use crate::service::reads::keys::watch::WatchState;
+use crate::service::reads::reader::TopicReader;
 
 /// `GET /v1/topics/{topic}/keys/{key}`
 pub(super) async fn get(context: &RequestContext<'_>) -> Result<Response, Problem> {

@@ -11,10 +11,10 @@ use hcube_core::load::Traffic;
 use hcube_core::meta::{LoadKind, LoadMove, LoadStep};
 use hcube_core::topic::slot_of;
 
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::TopicAccess;
-use crate::service::cluster_view::ClusterView;
-use crate::service::member_status::MemberStates;
+use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::member_status::MemberStates;
 
 /// Limit of the partitions in a response.
 const PARTITIONS_MAX: usize = 32;

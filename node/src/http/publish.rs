@@ -11,11 +11,11 @@ use super::body::{RequestBody, Response};
 use super::context::RequestContext;
 use super::error::ServeError;
 use super::{response, trace_context};
-use crate::service::append::{
+use crate::service::broker::BrokerClient;
+use crate::service::limits::blocking::run_blocking;
+use crate::service::publish::append::{
     Appended, AppendedBatches, append_batch, append_message, append_messages, publish_target,
 };
-use crate::service::blocking::run_blocking;
-use crate::service::broker::BrokerClient;
 
 /// Messages of 100 bytes need this many times the memory of their text while they are parsed and stored.
 pub(super) const PARSED_RATIO: usize = 4;

@@ -29,13 +29,13 @@ use super::record::RequestRecord;
 use super::response;
 use super::upgrade::into_socket;
 use crate::service::Service;
-use crate::service::append::{OrderedAppender, publish_target};
-use crate::service::blocking::run_blocking;
+use crate::service::access::caller::PUBLISH;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::PUBLISH;
-use crate::service::key_layout::announce_strays;
+use crate::service::cluster::phase::{Phase, closed};
 use crate::service::limits::ConnectionRequest;
-use crate::service::phase::{Phase, closed};
+use crate::service::limits::blocking::run_blocking;
+use crate::service::publish::append::{OrderedAppender, publish_target};
+use crate::service::publish::key_layout::announce_strays;
 use crate::socket::{ClientSocket, WRITE_TIMEOUT};
 
 /// The stream is not read while this many of its batches are in flight.

@@ -23,12 +23,12 @@ use super::body::Response;
 use super::context::RequestContext;
 use super::times::Times;
 use super::{response, subscribe, zone};
+use crate::service::access::caller::SUBSCRIBE;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::cluster::phase::closed;
 use crate::service::error::{holes_unsupported, shutting_down};
-use crate::service::phase::closed;
-use crate::service::reader::partitions::{read_or_wait, start_position};
-use crate::service::reader::{ReadLimits, TopicChunk, TopicReader};
+use crate::service::reads::reader::partitions::{read_or_wait, start_position};
+use crate::service::reads::reader::{ReadLimits, TopicChunk, TopicReader};
 
 /// How often a replica is polled until it has committed `min_offset`.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(20);

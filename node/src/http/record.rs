@@ -9,8 +9,8 @@ use http::request::Parts;
 use http::{Method, Request, StatusCode, Uri};
 
 use crate::service::Service;
-use crate::service::caller::Caller;
-use crate::service::ending::EndedRequest;
+use crate::service::access::caller::Caller;
+use crate::service::access::ending::EndedRequest;
 
 /// What the metrics and the audit log show of a request.
 #[derive(Debug)]

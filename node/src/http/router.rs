@@ -141,7 +141,7 @@ mod tests {
 
     use super::*;
     use crate::service::Config;
-    use crate::service::admission::{ClientConnection, Senders};
+    use crate::service::access::admission::{ClientConnection, Senders};
     use crate::service::limits::PortLimits;
 
     /// Sends a request through the router of a port, and returns what its handler receives.

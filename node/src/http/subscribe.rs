@@ -25,12 +25,12 @@ use super::context::RequestContext;
 use super::times::Times;
 use super::{response, zone};
 use crate::service::Service;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::access::caller::SUBSCRIBE;
+use crate::service::cluster::phase::closed;
 use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
-use crate::service::keys::watch::WatchState;
-use crate::service::phase::closed;
-use crate::service::reader::TopicReader;
-use crate::service::subscription::{
+use crate::service::reads::keys::watch::WatchState;
+use crate::service::reads::reader::TopicReader;
+use crate::service::reads::subscription::{
     self, BufferedChunk, Disconnected, StartOffsets, SubscribedChunk, SubscriptionMemory,
 };
 

@@ -7,7 +7,7 @@ use hcube_api::messages::Message;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::{Problem, json};
 
-use crate::service::reader::TopicChunk;
+use crate::service::reads::reader::TopicChunk;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Times {

@@ -18,14 +18,14 @@ use http::StatusCode;
 
 use super::body::Response;
 use super::response;
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, BrokerReply, topic_ref};
-use crate::service::caller::TopicAccess;
-use crate::service::cluster_view::ClusterView;
-use crate::service::compaction;
+use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::error::RequestKind;
-use crate::service::reader::partitions::{End, resolve_offsets};
-use crate::service::topic_settings::TopicSettings;
+use crate::service::reads::compaction;
+use crate::service::reads::reader::partitions::{End, resolve_offsets};
 use crate::service::topics::ChangedTopic;
+use crate::service::topics::topic_settings::TopicSettings;
 
 /// How long a description waits for the leader of each partition, in milliseconds. After that, the offsets are null.
 const DESCRIBE_TIMEOUT_MS: u32 = 2_000;

@@ -21,12 +21,12 @@ use super::context::RequestContext;
 use super::error::ServeError;
 use super::publish::PARSED_RATIO;
 use super::response;
-use crate::service::append::publish_target;
-use crate::service::atomic::{TopicMessages, publish_atomically};
-use crate::service::blocking::run_blocking;
+use crate::service::access::caller::since_1970_ms;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::since_1970_ms;
-use crate::service::cut;
+use crate::service::limits::blocking::run_blocking;
+use crate::service::publish::append::publish_target;
+use crate::service::transactions::atomic::{TopicMessages, publish_atomically};
+use crate::service::transactions::cut;
 
 /// Bytes of the names in the request for a cut.
 const CUT_BYTES_MAX: usize = 4 << 20;

@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use super::body::Response;
 use super::response;
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, topic_ref};
-use crate::service::caller::TopicAccess;
+use crate::service::cluster::member_status::MemberStates;
 use crate::service::error::RequestKind;
 use crate::service::groups::GroupClient;
-use crate::service::member_status::MemberStates;
-use crate::service::reader::partitions::CONCURRENCY;
+use crate::service::reads::reader::partitions::CONCURRENCY;
 
 /// How long a size waits for the leader of each partition, in milliseconds. After that, it is null.
 const SIZE_TIMEOUT_MS: u32 = 2_000;

@@ -15,8 +15,8 @@ use super::body::Response;
 use super::context::RequestContext;
 use super::response;
 use crate::service::broker::BrokerClient;
+use crate::service::cluster::member_status::MemberStates;
 use crate::service::error::isolated;
-use crate::service::member_status::MemberStates;
 
 /// How often a peer with a waiting reader checks its links.
 const ISOLATION_INTERVAL: Duration = Duration::from_secs(1);

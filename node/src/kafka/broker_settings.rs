@@ -8,8 +8,8 @@ use super::fetch::RESPONSE_BYTES_MAX;
 use super::frame::{IDLE_TIMEOUT, REQUEST_BYTES_MAX};
 use super::request::KafkaContext;
 use crate::service::kafka_groups::METADATA_BYTES_MAX;
-use crate::service::topic_settings::ValueKind::{Boolean, Choice, Int, List, Long};
-use crate::service::topic_settings::{DescribedSetting, TopicSettings};
+use crate::service::topics::topic_settings::ValueKind::{Boolean, Choice, Int, List, Long};
+use crate::service::topics::topic_settings::{DescribedSetting, TopicSettings};
 
 /// Settings of topics, and the settings of brokers that have their defaults.
 const DEFAULTS: [(&str, &str); 22] = [

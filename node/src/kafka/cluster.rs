@@ -22,11 +22,11 @@ use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
 use super::{groups, transactions};
-use crate::service::caller::TopicAccess;
-use crate::service::cluster_view::ClusterView;
-use crate::service::connection::SharedAddress;
-use crate::service::member_status::MemberStates;
-use crate::service::response_memory::PARTITION_BYTES;
+use crate::service::access::caller::TopicAccess;
+use crate::service::access::connection::SharedAddress;
+use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::member_status::MemberStates;
+use crate::service::limits::response_memory::PARTITION_BYTES;
 
 /// The kinds of a coordinator's key: the name of a consumer group, and a transactional ID.
 const GROUP: i8 = 0;
@@ -67,7 +67,7 @@ struct Brokers<'c> {
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
     is_isolated: bool,
-    /// See [`crate::service::reported_leaders`].
+    /// See [`crate::service::cluster::reported_leaders`].
     reported_leaders: BTreeMap<ShardId, NodeId>,
 }
 

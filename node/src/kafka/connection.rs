@@ -28,13 +28,13 @@ use super::request::{
     ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
 };
 use crate::service::Service;
-use crate::service::admission::{ClientConnection, RequestResources, Session};
+use crate::service::access::admission::{ClientConnection, RequestResources, Session};
+use crate::service::access::connection::SharedAddress;
+use crate::service::access::ending::EndedRequest;
 use crate::service::broker::BrokerClient;
-use crate::service::connection::SharedAddress;
-use crate::service::ending::EndedRequest;
-use crate::service::memory::Reservation;
-use crate::service::phase::{Phase, closed};
-use crate::service::rates::Throttle;
+use crate::service::cluster::phase::{Phase, closed};
+use crate::service::limits::memory::Reservation;
+use crate::service::limits::rates::Throttle;
 
 /// Requests that are served at the same time. The connection is not read while there are more.
 const IN_FLIGHT_MAX: usize = 64;

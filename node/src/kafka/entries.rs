@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use kacrab_protocol::generated as messages;
 
-use crate::service::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
+use crate::service::limits::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
 
 /// Memory of the settings in the response about a new topic.
 const SETTINGS_BYTES: usize = 4 << 10;

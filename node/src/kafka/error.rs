@@ -5,7 +5,7 @@ use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
-use crate::service::caller::RESERVED_TOPIC;
+use crate::service::access::caller::RESERVED_TOPIC;
 use crate::service::error::{TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
 
 /// The code of a success.

@@ -19,9 +19,9 @@ use super::names::existing_partition;
 use super::read_replica::ReplicaChoice;
 use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
-use crate::service::caller::SUBSCRIBE;
-use crate::service::memory::Reservation;
-use crate::service::reader::TopicReader;
+use crate::service::access::caller::SUBSCRIBE;
+use crate::service::limits::memory::Reservation;
+use crate::service::reads::reader::TopicReader;
 
 use polls::RemotePolls;
 use read::{FetchPosition, FetchReader, PartitionRead};

@@ -8,8 +8,8 @@ use hcube_api::Problem;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::service::admission::ClientConnection;
-use crate::service::memory::Reservation;
+use crate::service::access::admission::ClientConnection;
+use crate::service::limits::memory::Reservation;
 
 /// Bytes of a request at most: as many batches as fit.
 pub(super) const REQUEST_BYTES_MAX: usize = 32 << 20;

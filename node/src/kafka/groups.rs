@@ -19,9 +19,9 @@ use kacrab_protocol::generated::ErrorCode;
 use tokio::time::sleep;
 
 use super::request::{ClientPresence, KafkaContext};
+use crate::service::cluster::phase::closed;
 use crate::service::kafka_groups::CoordinatorError;
-use crate::service::phase::closed;
-use crate::service::response_memory::RESPONSE_TOO_LARGE;
+use crate::service::limits::response_memory::RESPONSE_TOO_LARGE;
 
 /// How often a request is repeated while this peer is overloaded.
 const RETRIES_MAX: u32 = 3;

@@ -13,10 +13,10 @@ use kacrab_protocol::generated::{
 };
 
 use super::request::KafkaContext;
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::topic_ref;
-use crate::service::caller::TopicAccess;
-use crate::service::reader::partitions::CONCURRENCY;
-use crate::service::response_memory::PARTITION_BYTES;
+use crate::service::limits::response_memory::PARTITION_BYTES;
+use crate::service::reads::reader::partitions::CONCURRENCY;
 
 /// Lists the partitions with a replica on this peer. Those without a leader are left out.
 pub(super) async fn describe(

@@ -15,9 +15,9 @@ use super::frame::refused;
 use super::request::KafkaRequest;
 use super::sasl::{Mechanism, handshake};
 use crate::service::Service;
-use crate::service::admission::{ClientConnection, Senders, Session, not_administrator};
-use crate::service::caller::Caller;
-use crate::service::ending::is_refusal;
+use crate::service::access::admission::{ClientConnection, Senders, Session, not_administrator};
+use crate::service::access::caller::Caller;
+use crate::service::access::ending::is_refusal;
 
 /// A request waits this long while the peer is not ready or overloaded, before the connection is closed.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);

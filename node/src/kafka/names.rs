@@ -11,8 +11,8 @@ use kacrab_protocol::generated::ErrorCode;
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
 use super::error::KafkaError;
+use crate::service::access::caller::TopicAccess;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::TopicAccess;
 
 /// How a request names a topic: with its name, or in newer versions with its id.
 #[derive(Debug, Clone)]

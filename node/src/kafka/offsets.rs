@@ -19,12 +19,12 @@ use super::error::{self, KafkaError};
 use super::names::{existing_partition, parse_name, partition_number};
 use super::request::KafkaContext;
 use super::transactions;
+use crate::service::access::caller::{SUBSCRIBE, TopicAccess};
 use crate::service::broker::topic_ref;
-use crate::service::caller::{SUBSCRIBE, TopicAccess};
-use crate::service::reader::partitions::read_concurrency;
-use crate::service::reader::time_search::TimeTarget;
-use crate::service::reader::{ReadLimits, TopicReader};
-use crate::service::topic_settings::is_exempt_from_compact_rules;
+use crate::service::reads::reader::partitions::read_concurrency;
+use crate::service::reads::reader::time_search::TimeTarget;
+use crate::service::reads::reader::{ReadLimits, TopicReader};
+use crate::service::topics::topic_settings::is_exempt_from_compact_rules;
 
 /// Partitions that are looked up at the same time.
 const CONCURRENCY: usize = 32;

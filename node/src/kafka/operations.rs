@@ -5,7 +5,7 @@ use kacrab_protocol::KafkaString;
 
 use super::names::parse_name;
 use super::request::KafkaContext;
-use crate::service::caller::TopicAccess;
+use crate::service::access::caller::TopicAccess;
 
 /// A client that does not ask for its rights gets this number.
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;

@@ -9,7 +9,7 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::topic_id;
 use crate::service::Service;
-use crate::service::ending::is_refusal;
+use crate::service::access::ending::is_refusal;
 
 /// The status of a response without an error.
 const OK: u16 = 200;

@@ -26,9 +26,9 @@ use super::names::{TopicKey, existing_partition};
 use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
 use super::validate::{parse_batch, validate};
-use crate::service::append::{Appended, OrderedAppender, publish_target};
 use crate::service::broker::{BrokerClient, topic_ref};
-use crate::service::key_layout::announce_strays;
+use crate::service::publish::append::{Appended, OrderedAppender, publish_target};
+use crate::service::publish::key_layout::announce_strays;
 
 /// What a connection remembers about its publishes. Cheap to clone.
 #[derive(Debug, Clone)]

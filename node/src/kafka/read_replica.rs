@@ -12,7 +12,7 @@ use hcube_core::topic::slot_of;
 
 use super::request::KafkaContext;
 use crate::service::broker::BrokerClient;
-use crate::service::cluster_view::ClusterView;
+use crate::service::cluster::cluster_view::ClusterView;
 
 /// Two isolated peers may name each other, and clients follow without a backoff.
 const ISOLATED_PAUSE: Duration = Duration::from_millis(200);

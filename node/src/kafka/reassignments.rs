@@ -11,8 +11,8 @@ use kacrab_protocol::generated::{
 };
 
 use super::request::KafkaContext;
-use crate::service::caller::TopicAccess;
-use crate::service::response_memory::PARTITION_BYTES;
+use crate::service::access::caller::TopicAccess;
+use crate::service::limits::response_memory::PARTITION_BYTES;
 
 pub(super) async fn list(
     context: KafkaContext,

@@ -18,11 +18,11 @@ use kacrab_protocol::version::{request_header_version, response_header_version};
 use super::frame::frame;
 use super::outcome::{KafkaOutcome, KafkaResponse};
 use crate::service::Service;
-use crate::service::audit::{AuditOutcome, AuditedRequest};
+use crate::service::access::audit::{AuditOutcome, AuditedRequest};
+use crate::service::access::caller::Caller;
+use crate::service::access::connection::SharedAddress;
+use crate::service::access::ending::EndedRequest;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::Caller;
-use crate::service::connection::SharedAddress;
-use crate::service::ending::EndedRequest;
 
 /// The requests that this peer serves, and their versions: those of Kafka 4.
 ///

@@ -14,8 +14,8 @@ use kacrab_protocol::generated::{
 use super::names::parse_name;
 use super::request::KafkaContext;
 use super::{broker_settings, error};
-use crate::service::caller::TopicAccess;
-use crate::service::topic_settings::{DescribedSetting, TopicSettings};
+use crate::service::access::caller::TopicAccess;
+use crate::service::topics::topic_settings::{DescribedSetting, TopicSettings};
 
 /// The resource types of a request.
 const TOPIC: i8 = 2;

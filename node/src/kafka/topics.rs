@@ -18,9 +18,9 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::request::KafkaContext;
-use crate::service::caller::TopicAccess;
-use crate::service::topic_settings::{TopicSettings, set_partitioner};
+use crate::service::access::caller::TopicAccess;
 use crate::service::topics::ChangedTopic;
+use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
 
 /// Creates a topic on its first use, as Kafka does.
 pub(super) async fn create_on_first_use(context: &KafkaContext, name: &Name) -> Result<Arc<Topic>, Problem> {

@@ -16,8 +16,8 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::names::{TopicKey, existing_partition};
 use super::request::KafkaContext;
 use super::{error, groups};
+use crate::service::access::caller::PUBLISH;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::PUBLISH;
 
 /// From these versions on, clients know the error `ProducerFenced`.
 const INIT_FENCED_VERSION: i16 = 4;

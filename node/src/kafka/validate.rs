@@ -13,11 +13,11 @@ use hcube_core::topic::Name;
 use kacrab_protocol::generated::ErrorCode;
 
 use super::error::KafkaError;
-use crate::service::blocking::{run_blocking, run_expanding};
+use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;
-use crate::service::caller::Caller;
 use crate::service::error::needs_level;
-use crate::service::topic_settings::{BATCH_BYTES_DEFAULT, is_exempt_from_compact_rules};
+use crate::service::limits::blocking::{run_blocking, run_expanding};
+use crate::service::topics::topic_settings::{BATCH_BYTES_DEFAULT, is_exempt_from_compact_rules};
 
 /// Batches that are compressed may become this many times larger. It only matters for the choice of the thread.
 const COMPRESSION_RATIO: usize = 16;

@@ -11,10 +11,10 @@ use super::opening::{Protocol, open};
 use crate::Node;
 use crate::http::{AppState, HttpConnection};
 use crate::kafka::KafkaConnection;
-use crate::service::admission::{ClientConnection, Senders};
-use crate::service::connection::SharedAddress;
-use crate::service::phase::{Phase, closed};
-use crate::service::shared_hosts::Arrival;
+use crate::service::access::admission::{ClientConnection, Senders};
+use crate::service::access::connection::SharedAddress;
+use crate::service::cluster::phase::{Phase, closed};
+use crate::service::cluster::shared_hosts::Arrival;
 use crate::socket::ClientSocket;
 
 /// The connection was closed because its client does not read, or because it was evicted.

@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::serve_connection;
 use crate::http::{AppState, refuse};
-use crate::service::admission::{ClientConnection, Senders};
-use crate::service::connection::ConnectionState;
+use crate::service::access::admission::{ClientConnection, Senders};
+use crate::service::access::connection::ConnectionState;
+use crate::service::cluster::phase::{IDLE_BEFORE_CLOSE, Phase, closed, not_accepting};
 use crate::service::limits::PortLimits;
-use crate::service::phase::{IDLE_BEFORE_CLOSE, Phase, closed, not_accepting};
 
 /// At the connection limit, a connection that has been idle for this long is closed for a new one.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(2);

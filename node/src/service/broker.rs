@@ -14,11 +14,11 @@ use hcube_core::meta::rebalancer::lacks_majority;
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::Name;
 
-use super::caller::{Caller, TopicAccess};
-use super::cluster_view::ClusterView;
+use super::access::caller::{Caller, TopicAccess};
+use super::cluster::cluster_view::ClusterView;
 use super::error::{self, RequestKind};
-use super::memory::MemoryBudget;
-use super::response_memory::{ResponseDraft, ResponseMemory};
+use super::limits::memory::MemoryBudget;
+use super::limits::response_memory::{ResponseDraft, ResponseMemory};
 use crate::Handle;
 
 /// How long a request to a certain node waits for it, in milliseconds.

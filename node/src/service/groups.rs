@@ -19,8 +19,8 @@ use hcube_core::ids::Vertex;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 
+use super::access::caller::{SUBSCRIBE, since_1970_ms};
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
-use super::caller::{SUBSCRIBE, since_1970_ms};
 use super::error::RequestKind;
 use crate::Handle;
 use crate::metrics::Metrics;

@@ -1,5 +1,8 @@
 //! Sends requests for the consumer groups of Kafka clients to their coordinators, along the links.
 
+pub(crate) mod kafka_commits;
+pub(crate) mod kafka_lag;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +25,10 @@ use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, kafka_groups_topic, slot_of};
 
+use super::access::caller::Caller;
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
-use super::caller::Caller;
 use super::error::{needs_level, not_ready};
-use super::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
+use super::limits::response_memory::{ENTRY_BYTES, PARTITION_BYTES};
 
 /// Bytes of a group's name at most, as in Kafka.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;

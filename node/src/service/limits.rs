@@ -1,16 +1,21 @@
 //! Limits on the connections, requests and subscriptions of a port. Requests above a limit are rejected at once.
 
+pub(crate) mod blocking;
+pub(crate) mod memory;
+pub(crate) mod rates;
+pub(crate) mod response_memory;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hcube_api::{Code, Problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::memory::MemoryBudget;
+use self::rates::TenantRates;
 use super::Config;
-use super::connection::ConnectionState;
+use super::access::connection::ConnectionState;
 use super::error::{RETRY_AFTER_MS, overloaded};
-use super::memory::MemoryBudget;
-use super::rates::TenantRates;
 
 /// A subscription counts as this many additional partitions, for the data that it buffers while its client catches up.
 const SUBSCRIPTION_COST: usize = 16;

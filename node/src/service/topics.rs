@@ -1,5 +1,7 @@
 //! Finds, creates, changes and deletes topics, and checks that the client may do so. No request gets a topic in another way.
 
+pub(crate) mod topic_settings;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,10 +19,10 @@ use hcube_core::meta::settings::{
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
+use self::topic_settings::{TopicSettings, set_partitioner};
+use super::access::caller::TopicAccess;
 use super::broker::{BrokerClient, BrokerReply, FailedRequest};
-use super::caller::TopicAccess;
 use super::error::{RequestKind, may_be_stale_topic, needs_level, not_ready, unknown_topic};
-use super::topic_settings::{TopicSettings, set_partitioner};
 
 /// A topic after a change, which this peer has applied.
 #[derive(Debug)]

@@ -1,5 +1,8 @@
 //! Sends requests to the coordinators and participants of transactions.
 
+pub(crate) mod atomic;
+pub(crate) mod cut;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,8 +20,8 @@ use hcube_core::meta::settings::TRANSACTIONAL;
 use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
 
+use super::access::caller::{Caller, PUBLISH, TopicAccess};
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
-use super::caller::{Caller, PUBLISH, TopicAccess};
 use super::error::needs_level;
 
 /// Slots that are listed at the same time.

@@ -8,8 +8,9 @@ use http::StatusCode;
 
 use crate::http::body::Response;
 use crate::http::response;
+use crate::service::Service;
+use crate::service::cluster::ready;
 use crate::service::error::shutting_down;
-use crate::service::{Service, ready};
 use crate::{BootstrapError, MembershipError, NodeStartError};
 
 /// `GET /v1/identity`

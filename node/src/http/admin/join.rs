@@ -13,7 +13,7 @@ use http::StatusCode;
 use crate::Config;
 use crate::http::body::Response;
 use crate::http::response;
-use crate::service::caller::since_1970_ms;
+use crate::service::access::caller::since_1970_ms;
 
 /// How long the name of the new server is looked up.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);

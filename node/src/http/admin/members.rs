@@ -14,9 +14,9 @@ use http::StatusCode;
 use crate::http::body::Response;
 use crate::http::{load, response};
 use crate::service::broker::BrokerClient;
+use crate::service::cluster::member_status::MemberStates;
+use crate::service::cluster::plan_cache::PlanCache;
 use crate::service::error::unknown_topic;
-use crate::service::member_status::MemberStates;
-use crate::service::plan_cache::PlanCache;
 
 /// The operations of the administration port. Every peer serves them, not only the leader of the metadata.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ use super::members::AdminService;
 use crate::http::body::Response;
 use crate::http::cluster::loss_body;
 use crate::http::response;
-use crate::service::cluster_view::ClusterView;
+use crate::service::cluster::cluster_view::ClusterView;
 
 /// Concurrent recoveries of slots.
 const CONCURRENCY: usize = 16;

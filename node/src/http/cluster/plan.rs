@@ -15,8 +15,8 @@ use http::StatusCode;
 use crate::http::body::Response;
 use crate::http::response;
 use crate::service::broker::BrokerClient;
-use crate::service::cluster_view::ClusterView;
-use crate::service::plan_cache::PlanCache;
+use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::plan_cache::PlanCache;
 
 /// `GET /v1/cluster/plan`
 pub(in crate::http) async fn plan(

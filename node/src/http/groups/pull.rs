@@ -12,13 +12,13 @@ use http::{HeaderName, StatusCode};
 use crate::http::body::{Body, Response};
 use crate::http::context::RequestContext;
 use crate::http::response;
-use crate::service::blocking::run_blocking;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::access::caller::SUBSCRIBE;
+use crate::service::cluster::phase::closed;
 use crate::service::error::shutting_down;
 use crate::service::groups::GroupClient;
 use crate::service::groups::delivery::GroupDelivery;
-use crate::service::phase::closed;
-use crate::service::reader::damaged;
+use crate::service::limits::blocking::run_blocking;
+use crate::service::reads::reader::damaged;
 
 /// `POST /v1/topics/{topic}/groups/{group}/pull`
 pub(in crate::http) async fn pull(context: &RequestContext<'_>, body: &[u8]) -> Result<Response, Problem> {

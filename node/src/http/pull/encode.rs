@@ -16,9 +16,9 @@ use super::merge::{MergeItem, merge};
 use crate::http::body::{Body, Response};
 use crate::http::response;
 use crate::http::times::Times;
-use crate::service::blocking::run_blocking;
 use crate::service::broker::BrokerClient;
-use crate::service::reader::TopicChunk;
+use crate::service::limits::blocking::run_blocking;
+use crate::service::reads::reader::TopicChunk;
 
 impl MergeItem for Message {
     fn timestamp_ms(&self) -> u64 {

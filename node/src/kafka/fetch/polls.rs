@@ -11,7 +11,7 @@ use hcube_core::ids::TopicId;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use crate::kafka::error::read_code;
-use crate::service::reader::{ReadLimits, TopicReader};
+use crate::service::reads::reader::{ReadLimits, TopicReader};
 
 /// How long a poll waits.
 const POLL_MS: u32 = 5_000;

@@ -10,9 +10,9 @@ use super::polls::{PollState, RemotePolls};
 use crate::kafka::error::read_code;
 use crate::kafka::request::KafkaContext;
 use crate::service::broker::topic_ref;
-use crate::service::reader::TopicReader;
-use crate::service::reader::kafka_chunk::KafkaChunk;
-use crate::service::reader::partitions::read_concurrency;
+use crate::service::reads::reader::TopicReader;
+use crate::service::reads::reader::kafka_chunk::KafkaChunk;
+use crate::service::reads::reader::partitions::read_concurrency;
 
 /// How often the partitions are read at most while they have records, but fewer than `fetch.min.bytes`.
 const READS_MAX: u32 = 10;

@@ -7,7 +7,7 @@ use kacrab_protocol::{write_compact_string, write_string, write_uuid};
 
 use crate::kafka::names::TopicKey;
 use crate::kafka::request::KafkaRequest;
-use crate::service::reader::kafka_chunk::KafkaChunk;
+use crate::service::reads::reader::kafka_chunk::KafkaChunk;
 
 /// The first versions with the log start, sessions, preferred replicas, compact lengths, and IDs instead of names.
 const LOG_START_VERSION: i16 = 5;

@@ -16,7 +16,7 @@ use super::{call, code, failure, member};
 use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{parse_name, topic_id, uuid};
 use crate::kafka::request::KafkaContext;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::access::caller::SUBSCRIBE;
 
 pub(in crate::kafka) async fn heartbeat(
     context: KafkaContext,

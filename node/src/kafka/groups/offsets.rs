@@ -24,7 +24,7 @@ use super::{call, code, failure, member};
 use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{TopicKey, existing_partition, uuid};
 use crate::kafka::request::KafkaContext;
-use crate::service::caller::SUBSCRIBE;
+use crate::service::access::caller::SUBSCRIBE;
 use crate::service::kafka_groups::{CoordinatorError, METADATA_BYTES_MAX, new_commit};
 
 /// From this version on, a request for committed offsets names several groups.

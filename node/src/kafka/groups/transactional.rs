@@ -15,7 +15,7 @@ use super::{call, code, member};
 use crate::kafka::names::TopicKey;
 use crate::kafka::request::KafkaContext;
 use crate::kafka::{error, transactions};
-use crate::service::caller::SUBSCRIBE;
+use crate::service::access::caller::SUBSCRIBE;
 use crate::service::kafka_groups::CoordinatorError;
 
 /// From this version on, the request adds its group to the transaction.

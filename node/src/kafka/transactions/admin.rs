@@ -24,9 +24,9 @@ use super::code;
 use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{TopicKey, existing_partition};
 use crate::kafka::request::KafkaContext;
+use crate::service::access::caller::{SUBSCRIBE, since_1970_ms};
 use crate::service::broker::BrokerClient;
-use crate::service::caller::{SUBSCRIBE, since_1970_ms};
-use crate::service::response_memory::PARTITION_BYTES;
+use crate::service::limits::response_memory::PARTITION_BYTES;
 
 /// Kafka's names of the states. The last two never occur here.
 const STATES: [&str; 8] = [

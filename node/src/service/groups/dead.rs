@@ -11,7 +11,7 @@ use hcube_broker::request::{DeadRun, StartPosition};
 use hcube_core::ids::Vertex;
 
 use super::{GroupClient, Positions};
-use crate::service::reader::{ReadLimits, TopicReader};
+use crate::service::reads::reader::{ReadLimits, TopicReader};
 
 /// Limit of the messages of one partition in a response.
 const PARTITION_MESSAGES_MAX: usize = 100;

@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use super::GroupClient;
 use super::availability::GroupRegistry;
-use crate::service::feed::SharedChunk;
-use crate::service::read_cache::ReadCache;
-use crate::service::reader::{ReadLimits, TopicReader};
+use crate::service::reads::feed::SharedChunk;
+use crate::service::reads::read_cache::ReadCache;
+use crate::service::reads::reader::{ReadLimits, TopicReader};
 
 /// Bytes of the reason of a dead message that are stored.
 const REASON_BYTES_MAX: usize = 200;

@@ -1,0 +1,7 @@
+//! Explanations of errors, completions for shells, and the manual.
+
+pub mod completion;
+pub mod explain;
+pub mod manual;
+#[cfg(test)]
+pub mod reference;

@@ -1,0 +1,220 @@
+//! `hcube group`.
+
+use hcube_api::groups::{DeadMessages, GroupDescription, GroupLag, ResetGroup};
+use hcube_api::messages::Message;
+use hcube_cli_common::output::{Output, Table, grouped, message_count};
+use hcube_client::Client;
+use hcube_core::consumer_group::GroupOrder;
+use hcube_core::topic::alias_of;
+
+use super::topic::age_text;
+use crate::args::groups::{GroupCommand, GroupName, LagArgs, SoughtGroup};
+pub use crate::rough_time::about;
+
+pub mod kafka;
+mod search;
+
+use kafka::{AnyGroup, own_only};
+use search::AllGroups;
+
+/// Maximum length of a dead message's value in the table.
+const VALUE_CHARS: usize = 40;
+
+/// Runs the command.
+pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> anyhow::Result<()> {
+    match command {
+        GroupCommand::List { topic } | GroupCommand::Lag(LagArgs { topic, group: None }) => {
+            let found = search::list(client, topic.as_ref()).await?;
+            output.document(&found, list)?;
+            found.check_complete()
+        }
+        GroupCommand::Lag(LagArgs { topic, group: Some(group) }) => {
+            let topic = search::topic_of(client, topic, &group).await?;
+            AnyGroup::new(client, &topic, &group, false).show(output).await
+        }
+        GroupCommand::Show { group: SoughtGroup { topic, group }, kafka } => {
+            let topic = search::topic_of(client, topic, &group).await?;
+            AnyGroup::new(client, &topic, &group, kafka).show(output).await
+        }
+        GroupCommand::Create { group: GroupName { topic, group }, settings } => {
+            let from = match &settings.from {
+                Some(from) => Some(from.to_start(client, &topic, None).await?),
+                None => None,
+            };
+            let created = client.put_group(&topic, &group, &settings.to_request(from)).await?;
+            output.info(format_args!(
+                "{group} {}",
+                if created.is_new { "created" } else { "exists already, and has these settings now" }
+            ));
+            show(&created.group, output)
+        }
+        GroupCommand::Reset { group: SoughtGroup { topic, group }, kafka, to, partition } => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
+            let reset = ResetGroup { to: to.to_start(client, &topic, partition).await?, partition };
+            AnyGroup::new(client, &topic, &group, kafka).reset(&reset, output).await
+        }
+        GroupCommand::Delete { group: SoughtGroup { topic, group }, kafka } => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
+            AnyGroup::new(client, &topic, &group, kafka).delete().await?;
+            output.info(format_args!("{group} deleted"));
+            if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }
+        }
+        GroupCommand::Dead { group: SoughtGroup { topic, group } } => {
+            let topic = search::topic_of(client, topic, &group).await?;
+            let group = alias_of(&group);
+            let dead = client.dead_messages(&topic, &group).await;
+            let dead = own_only(client, (&topic, &group), dead).await?;
+            let listed = dead.messages.len() as u64;
+            if dead.total > listed && !output.is_json() {
+                output.info(format_args!("the first {} of {}", grouped(listed), message_count(dead.total)));
+            }
+            output.document(&dead, list_dead)
+        }
+        GroupCommand::Retry { group: GroupName { topic, group }, selection } => {
+            let retried = client.retry_dead(&topic, &group, &selection.to_request()).await;
+            show(&own_only(client, (&topic, &group), retried).await?, output)
+        }
+        GroupCommand::Discard { group: GroupName { topic, group }, selection } => {
+            let discarded = client.discard_dead(&topic, &group, &selection.to_request()).await;
+            show(&own_only(client, (&topic, &group), discarded).await?, output)
+        }
+    }
+}
+
+fn show(group: &GroupDescription, output: &Output) -> anyhow::Result<()> {
+    if !output.is_json() {
+        output.info(settings_text(group));
+    }
+    output.document(group, partitions)
+}
+
+/// Describes the settings of a group in one line.
+pub fn settings_text(group: &GroupDescription) -> String {
+    let GroupDescription { topic, group, order, lease_ms, attempts, backoff_ms, .. } = group;
+    let order = match order {
+        GroupOrder::Partition => "in order by partition",
+        GroupOrder::None => "without an order",
+    };
+    let backoff: Vec<String> = backoff_ms.iter().map(|ms| age_text((*ms).into())).collect();
+    let backoff = if backoff.is_empty() { String::new() } else { format!(" after {}", backoff.join(", ")) };
+    let lease = age_text((*lease_ms).into());
+    format!("{group} of {topic}: {order}; leases of {lease}; {attempts} attempts{backoff}")
+}
+
+fn list(list: &AllGroups) -> Table {
+    let mut table =
+        Table::new(["topic", "group", "lag", "behind", "in flight", "retrying", "dead", "expired", "kind"]);
+    for group in &list.groups {
+        let [lag, behind, in_flight, retrying, dead, expired] = cells(&group.lag);
+        let (topic, name) = (group.topic.to_string(), group.group.to_string());
+        table.row([topic, name, lag, behind, in_flight, retrying, dead, expired, "hcube".to_owned()]);
+    }
+    list.kafka_groups.iter().for_each(|group| table.row(kafka::row(group)));
+    table
+}
+
+fn partitions(group: &GroupDescription) -> Table {
+    let mut table = Table::new([
+        "partition",
+        "position",
+        "end",
+        "lag",
+        "behind",
+        "in flight",
+        "retrying",
+        "dead",
+        "expired",
+    ]);
+    for partition in &group.partitions {
+        let [lag, behind, in_flight, retrying, dead, expired] = cells(&partition.lag);
+        let (position, end) = (grouped(partition.position), grouped(partition.high_watermark));
+        table.row([
+            partition.partition.to_string(),
+            position,
+            end,
+            lag,
+            behind,
+            in_flight,
+            retrying,
+            dead,
+            expired,
+        ]);
+    }
+    table
+}
+
+fn cells(lag: &GroupLag) -> [String; 6] {
+    let GroupLag { lag, lag_seconds, in_flight, retrying, dead, expired } = *lag;
+    let behind = if lag == 0 { "-".to_owned() } else { about(lag_seconds) };
+    [grouped(lag), behind, grouped(in_flight), grouped(retrying), grouped(dead), grouped(expired)]
+}
+
+fn list_dead(dead: &DeadMessages) -> Table {
+    let mut table = Table::new(["message", "failures", "reason", "key", "value"]);
+    for dead in &dead.messages {
+        let Message { partition, offset, ref record, .. } = dead.message;
+        table.row([
+            format!("{partition}:{offset}"),
+            dead.failures.to_string(),
+            dead.reason.clone(),
+            record.key.as_deref().map(excerpt).unwrap_or_default(),
+            excerpt(&record.value),
+        ]);
+    }
+    table
+}
+
+/// Returns the beginning of a value.
+fn excerpt(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(4 * VALUE_CHARS)]).into_owned();
+    let short: String = text.chars().take(VALUE_CHARS).collect();
+    if short.len() < bytes.len() { format!("{short}…") } else { short }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use hcube_api::groups::{DeadMessage, PutGroup};
+    use hcube_core::record::Record;
+
+    use super::*;
+
+    pub fn group(lag: GroupLag) -> GroupDescription {
+        let PutGroup { order, lease_ms, attempts, backoff_ms, .. } = PutGroup::default();
+        let (topic, group) = ("orders".parse().unwrap(), "billing".parse().unwrap());
+        GroupDescription { topic, group, order, lease_ms, attempts, backoff_ms, lag, partitions: Vec::new() }
+    }
+
+    #[test]
+    fn settings_are_one_line() {
+        let text = settings_text(&group(GroupLag::default()));
+        assert_eq!(text, "billing of orders: in order by partition; leases of 30s; 5 attempts after 1s, 10s");
+    }
+
+    #[test]
+    fn the_list_shows_how_far_groups_are_behind() {
+        let behind = GroupLag { lag: 1_200, lag_seconds: 90, in_flight: 7, ..GroupLag::default() };
+        let groups = vec![group(behind), group(GroupLag::default())];
+        let kafka_groups = vec![kafka::tests::group(7, 90, 2)];
+        let text = list(&AllGroups { groups, kafka_groups, silent: Vec::new() }).render(false);
+        let rows: Vec<Vec<&str>> =
+            text.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(rows[0], ["orders", "billing", "1,200", "90s", "7", "0", "0", "0", "hcube"]);
+        assert_eq!(rows[1], ["orders", "billing", "0", "-", "0", "0", "0", "0", "hcube"]);
+        assert_eq!(rows[2][..9], ["orders", "billing", "7", "90s", "-", "-", "-", "-", "kafka,"]);
+    }
+
+    #[test]
+    fn ages_are_rounded_down() {
+        assert_eq!([0, 119, 3_661, 7_300, 200_000].map(about), ["0s", "119s", "61m", "2h", "2d"]);
+    }
+
+    #[test]
+    fn dead_messages_are_shortened_to_a_line() {
+        let record = Record { value: format!("a\nb{}", "x".repeat(100)).into(), ..Record::default() };
+        let message = Message { partition: 2, offset: 17, timestamp_ms: 0, record };
+        let dead = DeadMessage { failures: 5, reason: "bad JSON".into(), dead_since_ms: 0, message };
+        let text = list_dead(&DeadMessages { messages: vec![dead], total: 1 }).render(false);
+        assert_eq!(text.lines().count(), 2);
+        assert!(text.contains("2:17") && text.contains("a\\nbxxx") && text.contains("x…"), "{text}");
+    }
+}

@@ -1,0 +1,8 @@
+//! Who a client is, what it may do, and how its requests begin and end.
+
+pub(crate) mod admission;
+pub(crate) mod audit;
+pub(crate) mod caller;
+pub(crate) mod clients;
+pub(crate) mod connection;
+pub(crate) mod ending;

@@ -1,0 +1,9 @@
+//! Reads partitions: by offset, by key, and as they grow.
+
+pub(crate) mod compaction;
+pub(crate) mod feed;
+pub(crate) mod kafka_reads;
+pub(crate) mod keys;
+pub(crate) mod read_cache;
+pub(crate) mod reader;
+pub(crate) mod subscription;
