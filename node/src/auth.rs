@@ -49,7 +49,6 @@ impl Authenticator {
     ///
     /// # Panics
     /// Outside of a tokio runtime.
-    #[must_use]
     pub fn start(config: Config, metrics: &Metrics) -> Self {
         let keys = Arc::new(KeyStore::open(config, metrics.auth.clone()));
         let mut tasks = JoinSet::new();

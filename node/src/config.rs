@@ -97,7 +97,6 @@ pub enum Error {
 
 impl Config {
     /// The default configuration. Listens on 127.0.0.1 only.
-    #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>, cluster_secret: Secret, admin_token: Secret) -> Self {
         let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         Self {
@@ -126,7 +125,6 @@ impl Config {
     }
 
     /// Reduces the buffers to shares of the memory that the process may use, in bytes.
-    #[must_use]
     pub fn fit_memory(self, memory: usize) -> Self {
         Self {
             request_bytes_max: self.request_bytes_max.min(shares::CORE_REQUESTS.of(memory)),
@@ -225,7 +223,6 @@ impl Secret {
     }
 
     /// Compares in constant time.
-    #[must_use]
     pub fn matches(&self, other: &[u8]) -> bool {
         self.0.iter().fold(false, |matches, secret| matches | bool::from(secret.ct_eq(other)))
     }

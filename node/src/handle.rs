@@ -135,7 +135,6 @@ impl Handle {
     }
 
     /// The current status, at most 50 ms old.
-    #[must_use]
     pub fn status(&self) -> Arc<Status> {
         Arc::clone(&self.shared.status.borrow())
     }
@@ -147,7 +146,6 @@ impl Handle {
     }
 
     /// The metadata as this peer has applied it: members, placement and topics.
-    #[must_use]
     pub fn meta(&self) -> Arc<Meta> {
         Arc::clone(&self.shared.meta.borrow())
     }
@@ -158,18 +156,15 @@ impl Handle {
         meta.wait_for(|meta| condition(meta)).await.ok().map(|meta| Arc::clone(&meta))
     }
 
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.shared.member.cluster
     }
 
-    #[must_use]
     pub fn node(&self) -> NodeId {
         self.shared.member.node
     }
 
     /// Number of client requests in flight on this peer.
-    #[must_use]
     pub fn requests_in_flight(&self) -> usize {
         self.shared.in_flight.load(Ordering::Relaxed)
     }

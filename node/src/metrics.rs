@@ -119,7 +119,6 @@ pub(crate) enum Queue {
 }
 
 impl Metrics {
-    #[must_use]
     pub fn new() -> Self {
         // From 50 microseconds to 13 seconds.
         let seconds = || Histogram::new(exponential_buckets(50e-6, 2.0, 19));
@@ -229,7 +228,6 @@ impl Metrics {
     }
 
     /// All metrics in Prometheus' text format.
-    #[must_use]
     pub fn text(&self) -> String {
         let mut out = String::new();
         // Writing to a string cannot fail.

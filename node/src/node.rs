@@ -250,29 +250,24 @@ impl Node {
     }
 
     /// The permanent id of this disk.
-    #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.shared.incarnation
     }
 
     /// The address for connections of other peers.
-    #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.peer_address
     }
 
-    #[must_use]
     pub fn config(&self) -> &Config {
         &self.shared.config
     }
 
-    #[must_use]
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
     }
 
     /// A handle for requests, or `None` until the node is a member.
-    #[must_use]
     pub fn handle(&self) -> Option<Handle> {
         self.shared.handle.borrow().clone()
     }
@@ -314,7 +309,6 @@ impl Node {
     }
 
     /// The initial metadata. `None` if the node is not a member, or joined by invitation.
-    #[must_use]
     pub(crate) fn genesis(&self) -> Option<Meta> {
         // The encoding was checked when the file was read.
         self.shared.links.genesis().and_then(|encoded| Meta::decode(encoded).ok())

@@ -117,7 +117,6 @@ pub struct Args {
 
 impl Args {
     /// How long connections are accepted after SIGTERM.
-    #[must_use]
     pub fn shutdown_delay(&self) -> Duration {
         Duration::from_millis(self.shutdown_delay_ms.into())
     }

@@ -86,13 +86,11 @@ impl Server {
     }
 
     /// The address of the client port.
-    #[must_use]
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
     }
 
     /// The address of the administration port.
-    #[must_use]
     pub fn admin_address(&self) -> SocketAddr {
         self.admin_address
     }

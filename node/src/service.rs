@@ -131,7 +131,6 @@ impl Config {
     }
 
     /// Reduces the buffers to shares of the memory that the process may use, in bytes. Beyond them, clients get `overloaded`.
-    #[must_use]
     pub fn fit_memory(self, memory: usize) -> Self {
         Self {
             connections_max: self.connections_max.min(shares::CONNECTIONS.of(memory) / CONNECTION_BYTES),

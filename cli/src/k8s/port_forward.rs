@@ -3,8 +3,8 @@
 //! Clients use the in-cluster names of the peers, so they can follow redirects and learn members as inside the
 //! cluster. The proxy opens a port-forward for each connection. TLS is between client and peer.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
@@ -15,6 +15,7 @@ use hcube_crd::names::{ADMIN_PORT, ADMIN_TOKEN_KEY, CLIENT_PORT, ObjectNames};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::Api;
 use kube::api::{ListParams, Portforwarder};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
@@ -122,7 +123,7 @@ impl PortForward {
 
     /// The last connection error.
     pub fn last_error(&self) -> Option<String> {
-        self.dialer.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.dialer.last_error.lock().clone()
     }
 }
 
@@ -247,7 +248,7 @@ impl Dialer {
 
     /// The pods, from the cache if it is recent enough.
     async fn pods(&self, age_max: Duration) -> anyhow::Result<Vec<PodState>> {
-        let cached = self.cached_pods.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cached = self.cached_pods.lock().clone();
         if let Some((at, states)) = cached
             && at.elapsed() < age_max
         {
@@ -264,13 +265,12 @@ impl Dialer {
         })?;
         let listed = listed.map_err(|error| explain(error, "list pods", &self.names.namespace))?;
         let states = pods::states(&self.names, &listed.items);
-        *self.cached_pods.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Instant::now(), states.clone()));
+        *self.cached_pods.lock() = Some((Instant::now(), states.clone()));
         Ok(states)
     }
 
     fn set_error(&self, error: String) {
-        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.last_error.lock() = Some(error);
     }
 }
 

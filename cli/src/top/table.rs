@@ -87,7 +87,6 @@ pub struct ViewTable {
 
 impl ViewTable {
     /// Removes columns without any content.
-    #[must_use]
     pub fn without_empty_columns(mut self) -> Self {
         for index in (0..self.columns.len()).rev() {
             if self.rows.iter().all(|row| row.cells[index].text.is_empty()) {
@@ -99,7 +98,6 @@ impl ViewTable {
     }
 
     /// Keeps the columns with these titles.
-    #[must_use]
     pub fn only(mut self, titles: &[&str]) -> Self {
         let keep: Vec<bool> = self.columns.iter().map(|column| titles.contains(&column.title)).collect();
         let mut kept = keep.iter();

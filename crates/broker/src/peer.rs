@@ -119,7 +119,6 @@ impl Peer {
 
     /// When the caller must send [`Event::Deadline`], on the clock of [`Now::mono_ms`]. At that time the peer sends the
     /// commit indexes to followers that have not received them with new entries.
-    #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.kernel.next_deadline_ms()
     }

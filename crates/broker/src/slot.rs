@@ -102,7 +102,6 @@ pub enum Applied {
 impl SlotStateMachine {
     /// The placement version of the last configuration change. A leader with an older placement must not change the
     /// configuration.
-    #[must_use]
     pub fn conf_version(&self) -> u64 {
         self.conf_version
     }
@@ -197,13 +196,11 @@ impl SlotStateMachine {
 
     /// Upper bound of the encoded state that clients have created: open partitions, registrations, transactions and the progress of
     /// consumer groups. Limited by [`crate::Config::slot_state_bytes_max`].
-    #[must_use]
     pub fn state_bytes(&self) -> usize {
         self.state_bytes
     }
 
     /// How a command would change [`SlotStateMachine::state_bytes`]: added and removed bytes.
-    #[must_use]
     pub fn state_bytes_delta(&self, command: &SlotCommand) -> (usize, usize) {
         let registration = |name: &Name| REGISTRATION_BYTES + name.as_str().len();
         let added = |bytes, is_new| if is_new { (bytes, 0) } else { (0, 0) };
@@ -273,12 +270,10 @@ impl SlotStateMachine {
         Applied::Done
     }
 
-    #[must_use]
     pub fn transactional_ids(&self) -> &TransactionalIds {
         &self.transactional_ids
     }
 
-    #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionState> {
         self.partitions.get(&id)
     }
@@ -289,37 +284,31 @@ impl SlotStateMachine {
     }
 
     /// The topics version of the last closed topic. Leaders with older metadata cannot open partitions.
-    #[must_use]
     pub fn closed_version(&self) -> u64 {
         self.closed_version
     }
 
-    #[must_use]
     pub fn publisher(&self, name: &Name) -> Option<PublisherRegistration> {
         self.publishers.get(name).copied()
     }
 
     /// The timestamp of the newest batch, in milliseconds since 1970; 0 without batches.
-    #[must_use]
     pub fn timestamp_ms(&self) -> u64 {
         self.timestamp_ms
     }
 
     /// The timestamp of the last chunk that is not newer than `timestamp_ms`; 0 if there is none.
-    #[must_use]
     pub fn last_timestamp_before(&self, timestamp_ms: u64) -> u64 {
         let before = |state: &PartitionState| state.last_timestamp_before(timestamp_ms);
         self.partitions.values().map(before).max().unwrap_or(0)
     }
 
     /// The sorted files with live records.
-    #[must_use]
     pub fn files(&self) -> BTreeSet<SortedFileId> {
         self.partitions.values().flat_map(PartitionState::files).collect()
     }
 
     /// Size of the live batches in each sorted file.
-    #[must_use]
     pub fn live_bytes(&self) -> BTreeMap<SortedFileId, u64> {
         let mut live = BTreeMap::new();
         for chunk in self.partitions.values().flat_map(PartitionState::chunks) {
@@ -331,7 +320,6 @@ impl SlotStateMachine {
     }
 
     /// Whether there are records in the log.
-    #[must_use]
     pub fn has_records_in_log(&self) -> bool {
         let in_log = |chunk: &Chunk| matches!(chunk.location, ChunkLocation::Log(_));
         self.partitions.values().any(|partition| partition.chunks().next_back().is_some_and(in_log))

@@ -86,7 +86,6 @@ impl Connection {
     }
 
     /// The same connection with other endpoints.
-    #[must_use]
     pub fn with_endpoints(&self, endpoints: impl Into<Vec<String>>) -> Self {
         Self { endpoints: endpoints.into(), is_default: false, ..self.clone() }
     }

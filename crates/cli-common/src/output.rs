@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
-use std::sync::{Mutex, PoisonError};
 
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use parking_lot::Mutex;
 use serde::Serialize;
 
 pub mod lines;
@@ -104,19 +104,19 @@ impl Output {
 
     /// Prints a line.
     pub fn line(&self, bytes: &[u8]) -> anyhow::Result<()> {
-        let mut stdout = self.stdout.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stdout = self.stdout.lock();
         stdout.write_all(bytes).and_then(|()| stdout.write_all(b"\n")).map_err(write_error)
     }
 
     /// Prints bytes without a line end.
     pub fn write(&self, bytes: &[u8]) -> anyhow::Result<()> {
-        let mut stdout = self.stdout.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stdout = self.stdout.lock();
         stdout.write_all(bytes).map_err(write_error)
     }
 
     /// Flushes buffered output.
     pub fn flush(&self) -> anyhow::Result<()> {
-        self.stdout.lock().unwrap_or_else(PoisonError::into_inner).flush().map_err(write_error)
+        self.stdout.lock().flush().map_err(write_error)
     }
 
     /// Prints a message to stderr.
@@ -225,14 +225,14 @@ pub mod captured {
         /// # Panics
         /// If the output is not UTF-8.
         pub fn text(&self) -> String {
-            let bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let bytes = self.0.lock().clone();
             String::from_utf8(bytes).expect("output is UTF-8")
         }
     }
 
     impl Write for Captured {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {

@@ -1,9 +1,9 @@
 //! Reports on stderr why a request is taking long.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hcube_client::Error;
+use parking_lot::Mutex;
 
 use crate::output::print_error;
 
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 pub fn reporter() -> impl Fn(&Error, Duration) + Send + Sync + 'static {
     let reported = Mutex::new(None);
     move |error, elapsed| {
-        let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = reported.lock();
         let now = Instant::now();
         if is_due(error, elapsed, reported.map(|at| now.duration_since(at))) {
             *reported = Some(now);

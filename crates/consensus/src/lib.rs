@@ -196,7 +196,6 @@ pub struct Follower {
 
 impl Ready {
     /// Whether there are no actions.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
             && self.write.is_none()

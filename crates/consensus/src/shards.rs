@@ -33,7 +33,6 @@ pub struct Shards {
 
 impl Shards {
     /// Creates an empty set of shards. Elections are deterministic for a given `seed`.
-    #[must_use]
     pub fn new(config: Config, seed: u64) -> Self {
         Self {
             config,
@@ -130,7 +129,6 @@ impl Shards {
     }
 
     /// Whether the message is for a replica on this node.
-    #[must_use]
     pub fn is_for_local_replica(&self, envelope: &Envelope) -> bool {
         self.shards.get(&envelope.shard).is_some_and(|shard| shard.replica == envelope.to)
     }
@@ -158,19 +156,16 @@ impl Shards {
     }
 
     /// Whether the leader's log may contain a configuration change that is not applied yet.
-    #[must_use]
     pub fn has_pending_conf_change(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(Shard::has_pending_conf_change)
     }
 
     /// The replica on this node.
-    #[must_use]
     pub fn replica(&self, shard: ShardId) -> Option<ReplicaId> {
         self.shards.get(&shard).map(|shard| shard.replica)
     }
 
     /// The configuration that the local replica has applied.
-    #[must_use]
     pub fn conf(&self, shard: ShardId) -> Option<&ConfState> {
         self.shards.get(&shard).map(Shard::conf)
     }
@@ -181,7 +176,6 @@ impl Shards {
     }
 
     /// Index, term and configuration of the entry applied last.
-    #[must_use]
     pub fn snapshot_point(&self, shard: ShardId) -> Option<(u64, u64, ConfState)> {
         self.shards.get(&shard).map(Shard::snapshot_point)
     }
@@ -261,25 +255,21 @@ impl Shards {
     }
 
     /// Whether a leadership transfer is in progress.
-    #[must_use]
     pub fn is_transferring(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(Shard::is_transferring)
     }
 
     /// Term and leader as known to the local replica.
-    #[must_use]
     pub fn role(&self, shard: ShardId) -> Option<Role> {
         self.shards.get(&shard).map(Shard::role)
     }
 
     /// Replication progress of all replicas as known to the local leader, including itself.
-    #[must_use]
     pub fn followers(&self, shard: ShardId) -> Vec<Follower> {
         self.shards.get(&shard).map(Shard::followers).unwrap_or_default()
     }
 
     /// Indexes of the local replica.
-    #[must_use]
     pub fn indexes(&self, shard: ShardId) -> Option<Indexes> {
         let shard = self.shards.get(&shard)?;
         Some(Indexes {
@@ -291,19 +281,16 @@ impl Shards {
     }
 
     /// Term of the last entry, or of the base if there are no entries.
-    #[must_use]
     pub fn last_term(&self, shard: ShardId) -> Option<u64> {
         Some(self.shards.get(&shard)?.last_term())
     }
 
     /// Position of an entry in the log, or `None` if it is not written yet.
-    #[must_use]
     pub fn position(&self, shard: ShardId, index: u64) -> Option<LogPosition> {
         self.shards.get(&shard)?.position(index)
     }
 
     /// Location of an entry's data.
-    #[must_use]
     pub fn locate(&self, shard: ShardId, index: u64) -> Option<Located> {
         self.shards.get(&shard)?.locate(index)
     }
@@ -370,7 +357,6 @@ impl Shards {
     }
 
     /// Whether any follower had not received the latest commit index at the last call of [`Shards::ready`].
-    #[must_use]
     pub fn has_unsent_commits(&self) -> bool {
         !self.unsent_commits.is_empty()
     }

@@ -52,13 +52,11 @@ impl Envelope {
     }
 
     /// The sender's term.
-    #[must_use]
     pub fn term(&self) -> u64 {
         self.message.term
     }
 
     /// Term and candidate of the vote that this message contains. A candidate votes for itself.
-    #[must_use]
     pub fn vote(&self) -> Option<(u64, ReplicaId)> {
         match self.message.msg_type {
             MessageType::MsgRequestVote => Some((self.message.term, self.from)),
@@ -69,14 +67,12 @@ impl Envelope {
 
     /// An index that the leader has committed, if this message has entries or a snapshot. That of a heartbeat is limited to
     /// the entries that its receiver has.
-    #[must_use]
     pub fn leader_commit(&self) -> Option<u64> {
         let is_append = self.message.msg_type == MessageType::MsgAppend;
         is_append.then_some(self.message.commit).or_else(|| self.snapshot().map(|(index, _)| index))
     }
 
     /// Index and data of the snapshot in this message.
-    #[must_use]
     pub fn snapshot(&self) -> Option<(u64, &Bytes)> {
         let is_snapshot = self.message.msg_type == MessageType::MsgSnapshot;
         is_snapshot
@@ -84,14 +80,12 @@ impl Envelope {
     }
 
     /// Replaces the data of the snapshot. The receiver inserts references to its own files.
-    #[must_use]
     pub fn with_snapshot_data(mut self, data: Bytes) -> Self {
         self.message.mut_snapshot().data = data;
         self
     }
 
     /// Approximate size of the entries.
-    #[must_use]
     pub fn payload_bytes(&self) -> usize {
         self.message.entries.iter().map(|entry| entry.data.len()).sum()
     }
@@ -103,7 +97,6 @@ impl Envelope {
     }
 
     /// Upper bound for the size written by [`Envelope::encode`].
-    #[must_use]
     pub fn encoded_bytes_at_most(&self) -> usize {
         let snapshot = self.message.get_snapshot();
         let conf = snapshot.get_metadata().get_conf_state();

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 pub type PartitionSet = BTreeSet<(TopicId, u16)>;
 
 /// The partitions as Kafka's messages list them.
-#[must_use]
 pub fn by_topic(partitions: &PartitionSet) -> BTreeMap<TopicId, Vec<i32>> {
     let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {

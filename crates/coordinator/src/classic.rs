@@ -115,7 +115,6 @@ pub(crate) struct ClassicGroup {
 }
 
 impl ClassicMember {
-    #[must_use]
     pub fn bytes(&self) -> usize {
         let protocols: usize =
             self.protocols.iter().map(|(name, bytes)| 64 + name.len() + bytes.0.len()).sum();

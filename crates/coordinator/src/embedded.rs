@@ -11,7 +11,6 @@ use hcube_core::meta::Meta;
 use crate::assignor::{PartitionSet, by_topic};
 
 /// The topics of a subscription, and the partitions that its consumer still reads.
-#[must_use]
 pub fn read_subscription(meta: &Meta, mut bytes: &[u8]) -> Option<(Vec<String>, PartitionSet)> {
     let version = bytes.try_get_i16().ok()?;
     let mut topics: Vec<_> =
@@ -23,7 +22,6 @@ pub fn read_subscription(meta: &Meta, mut bytes: &[u8]) -> Option<(Vec<String>, 
 }
 
 /// The partitions of an assignment, and whether it has user data.
-#[must_use]
 pub fn read_assignment(meta: &Meta, mut bytes: &[u8]) -> Option<(PartitionSet, bool)> {
     let _version = bytes.try_get_i16().ok()?;
     let partitions = read_partitions(meta, &mut bytes)?;
@@ -31,7 +29,6 @@ pub fn read_assignment(meta: &Meta, mut bytes: &[u8]) -> Option<(PartitionSet, b
 }
 
 /// Encodes an assignment in version 0.
-#[must_use]
 pub fn write_assignment(meta: &Meta, partitions: &PartitionSet) -> Bytes {
     let mut out = vec![0; 2];
     write_partitions(&mut out, meta, partitions);

@@ -123,13 +123,11 @@ pub(crate) struct GroupEntry {
 }
 
 /// The messages that commit offsets. A transaction appends them to the partition of the group.
-#[must_use]
 pub fn commit_records(id: &GroupId, commits: Vec<(TopicId, u16, Commit)>, feature_level: u32) -> Vec<Record> {
     GroupEntry { commits, ..GroupEntry::default() }.into_requested_records(id, feature_level).collect()
 }
 
 /// The partitions in which one of [`commit_records`] commits an offset of this group.
-#[must_use]
 pub fn committed_partitions(id: &GroupId, record: &Record) -> Vec<(TopicId, u16)> {
     let entry = GroupEntry::from_record(record).ok().filter(|(group, _)| group == id);
     entry

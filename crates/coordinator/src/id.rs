@@ -17,14 +17,12 @@ pub struct GroupId {
 
 impl GroupId {
     /// The inverse of `to_string`.
-    #[must_use]
     pub fn parse(text: &str) -> Self {
         let (scope, name) = split_scope(text).filter(|(_, name)| !name.is_empty()).unwrap_or(("", text));
         Self { scope: scope.to_owned(), name: name.to_owned() }
     }
 
     /// The partition that has the group's entries.
-    #[must_use]
     pub fn partition(&self) -> u16 {
         slot_of(&alias_of(&self.to_string()), 0, KAFKA_GROUPS_PARTITIONS).0
     }

@@ -75,7 +75,6 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    #[must_use]
     pub fn new(config: Config) -> Self {
         Self { config, ..Self::default() }
     }
@@ -110,7 +109,6 @@ impl Coordinator {
     }
 
     /// The memory of all groups, in bytes.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.partitions.values().map(|groups| groups.bytes(None)).sum()
     }

@@ -94,7 +94,6 @@ pub enum GroupResponse {
 
 impl GroupResponse {
     /// The groups of [`Self::Groups`].
-    #[must_use]
     pub fn into_groups(self) -> Vec<GroupView> {
         if let Self::Groups(groups) = self { groups } else { Vec::new() }
     }
@@ -132,7 +131,6 @@ pub struct MemberView {
 
 impl GroupCall {
     /// The request to a peer, for this partition of the groups' topic.
-    #[must_use]
     pub fn encode(&self, topic: TopicRef, partition: u16) -> Request {
         let is_read = matches!(
             self.request,
@@ -145,7 +143,6 @@ impl GroupCall {
     }
 
     /// The call that continues this one after [`GroupResponse::Waiting`].
-    #[must_use]
     pub fn follow_up(&self) -> Self {
         let is_sync = matches!(self.request, GroupRequest::Sync(_));
         let request = if is_sync { GroupRequest::Sync(Vec::new()) } else { GroupRequest::AwaitJoin };

@@ -131,7 +131,6 @@ impl Fleet {
     }
 
     /// Enables proxies between the peers: peers announce the proxy's address, and listen on their own one.
-    #[must_use]
     pub fn proxied(self) -> Self {
         Self { network: Network::Proxied, ..self }
     }

@@ -47,7 +47,6 @@ impl Ports {
     }
 
     /// The same ports, with another address for clients. It may stand for all addresses of this machine.
-    #[must_use]
     pub fn listening_on(self, address: IpAddr) -> Self {
         let local = match address {
             IpAddr::V4(address) if address.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

@@ -51,7 +51,6 @@ pub trait Disk: Clone + fmt::Debug + Send + Sync + 'static {
 }
 
 /// Whether an operation failed because the disk is full, or the user's quota used up. There may be space later.
-#[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

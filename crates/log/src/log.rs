@@ -1,7 +1,7 @@
 //! The shared write-ahead log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use hcube_core::ids::{ReplicaId, ShardId};
 
@@ -126,7 +126,6 @@ impl<D: Disk> Log<D> {
     }
 
     /// Bytes written since the log was opened, without the zero-filling of segments.
-    #[must_use]
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }
@@ -192,7 +191,6 @@ impl<D: Disk> Log<D> {
     /// The shards whose entries pin the oldest sealed segments beyond the target.
     ///
     /// The caller flushes each of them: it writes a sorted file and an [`Op::Base`], then calls [`Log::reclaim`].
-    #[must_use]
     pub fn pressure(&self) -> Vec<ShardId> {
         let Some(last) = self.excess_segments().checked_sub(1) else { return Vec::new() };
         let Some(last) = self.sizes.keys().nth(last).copied() else { return Vec::new() };
@@ -201,18 +199,15 @@ impl<D: Disk> Log<D> {
     }
 
     /// The disk with the files of the log.
-    #[must_use]
     pub fn disk(&self) -> &D {
         &self.disk
     }
 
     /// A reader that can be used on any thread.
-    #[must_use]
     pub fn reader(&self) -> LogReader<D> {
         LogReader::new(Arc::clone(&self.files), self.salt)
     }
 
-    #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
             segments: self.sizes.len(),
@@ -225,13 +220,12 @@ impl<D: Disk> Log<D> {
     }
 
     /// Maximum size of an entry's data, or of a base with its state, in bytes.
-    #[must_use]
     pub fn payload_bytes_max(&self) -> u64 {
         write_batch::payload_bytes_max(self.config.segment_bytes)
     }
 
     fn file(&self, segment: u64) -> Arc<D::File> {
-        let files = self.files.read().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.read();
         Arc::clone(files.get(&segment).expect("a segment with a size is open"))
     }
 }

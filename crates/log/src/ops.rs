@@ -83,7 +83,6 @@ pub enum Op {
 }
 
 impl Op {
-    #[must_use]
     pub fn shard(&self) -> ShardId {
         match self {
             Self::Append { shard, .. }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use parking_lot::RwLock;
 
 use crate::disk::{Disk, File};
 use crate::frame::{self, FRAME_HEADER_BYTES, Parsed, Salt};
@@ -32,9 +33,8 @@ impl<D: Disk> LogReader<D> {
     }
 
     /// Size of a segment in bytes, or `None` if it has been reclaimed.
-    #[must_use]
     pub fn segment_bytes(&self, number: u64) -> Option<u64> {
-        let files = self.files.read().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.read();
         files.get(&number)?.len().ok()
     }
 
@@ -43,7 +43,7 @@ impl<D: Disk> LogReader<D> {
     /// Fails with `NotFound` if the segment has been reclaimed, and with `InvalidData` if the data is damaged.
     pub fn read(&self, position: LogPosition) -> io::Result<Bytes> {
         let file = {
-            let files = self.files.read().unwrap_or_else(PoisonError::into_inner);
+            let files = self.files.read();
             files.get(&position.segment).cloned()
         };
         let file = file.ok_or(io::ErrorKind::NotFound)?;

@@ -69,7 +69,6 @@ pub struct SegmentPosition {
 
 impl Damage {
     /// Whether the shard's replica must stop voting and be replaced.
-    #[must_use]
     pub fn concerns(&self, shard: ShardId) -> bool {
         match &self.scope {
             DamageScope::Shards(shards) => shards.contains(&shard),

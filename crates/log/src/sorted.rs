@@ -82,7 +82,6 @@ pub struct Row {
 
 impl Row {
     /// The offset after the last record.
-    #[must_use]
     pub fn end_offset(&self) -> u64 {
         self.base_offset.saturating_add(self.records.into())
     }

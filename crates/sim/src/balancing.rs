@@ -31,7 +31,6 @@ type BusySlots = BTreeSet<Slot>;
 ///
 /// # Panics
 /// If an invariant is violated. The message contains its name.
-#[must_use]
 pub fn run_balanced(scenario: &Scenario) -> u64 {
     let is_steady = scenario.seed.is_multiple_of(2);
     let mut streams = RngStreams::new(scenario.seed);

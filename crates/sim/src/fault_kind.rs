@@ -62,7 +62,6 @@ impl FaultKind {
     ];
 
     /// Name in reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Crash => "crashes",

@@ -30,7 +30,6 @@ pub enum InjectedBug {
 
 impl InjectedBug {
     /// The failpoint to enable, for a bug inside the product.
-    #[must_use]
     pub fn failpoint(self) -> Option<Failpoint> {
         match self {
             Self::Product(bug) => Some(bug),
@@ -39,7 +38,6 @@ impl InjectedBug {
     }
 
     /// Whether the bug only shows in a compacted topic.
-    #[must_use]
     pub fn needs_compaction(self) -> bool {
         use Failpoint as F;
         matches!(
@@ -61,7 +59,6 @@ impl InjectedBug {
     }
 
     /// Whether the bug only shows with transactions.
-    #[must_use]
     pub fn needs_transactions(self) -> bool {
         use Failpoint as F;
         matches!(
@@ -86,13 +83,11 @@ impl InjectedBug {
     }
 
     /// Whether the bug only shows when leaders move by load.
-    #[must_use]
     pub fn needs_load(self) -> bool {
         self.failpoint() == Some(Failpoint::EarlierLoadIgnored)
     }
 
     /// All bugs.
-    #[must_use]
     pub fn all() -> Vec<Self> {
         let simulated = [
             Self::AcknowledgeBeforeSync,

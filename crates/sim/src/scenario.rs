@@ -47,7 +47,6 @@ pub struct Scenario {
 
 impl Scenario {
     /// The scenario of a seed, with 1 to 6 initial peers.
-    #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         let peers = [3, 4, 5, 3, 1, 6, 2, 3][usize::try_from(seed % 8).expect("below 8")];
         Self { seed, peers, slots: 8, publishers: 12, chaos_ms: 20_000, bug: None }
@@ -61,7 +60,6 @@ const HEALING_US: u64 = 240_000_000;
 ///
 /// # Panics
 /// If an invariant is violated. The message contains its name.
-#[must_use]
 pub fn run(scenario: &Scenario) -> RunReport {
     let mut run = Run::new(scenario);
     run.clients.create_topics(&mut run.sim);

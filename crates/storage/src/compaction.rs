@@ -2,7 +2,6 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::PoisonError;
 
 use hcube_broker::compaction::{CompactionStep, StepResult};
 use hcube_broker::slot::{AbortedBatches, Chunk, ChunkLocation};
@@ -122,7 +121,7 @@ impl<D: Disk> Storage<D> {
         step: &CompactionStep,
         mut throttle: impl FnMut(u64) -> bool,
     ) -> Result<StepResult, String> {
-        let mut kept = self.mapped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.mapped.lock();
         let mapped = match (&step.dirty, kept.take()) {
             (Some(dirty), before) => {
                 drop(before);

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{SortedError, SortedFile};
 use hcube_log::{SortedFileId, SortedFileMeta};
+use parking_lot::{Mutex, MutexGuard};
 
 use hcube_broker::ReadError;
 
@@ -60,7 +60,7 @@ impl<D: Disk> FileCache<D> {
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState<D>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -14,7 +14,6 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use hcube_broker::command::{PartitionId, batch_of};
@@ -27,6 +26,7 @@ use hcube_core::record::{Batch, BatchError, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
 use hcube_log::sorted::{self, Row, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
+use parking_lot::{Mutex, MutexGuard};
 
 pub use compaction::KEY_MAP_BYTES;
 use file_cache::{FileCache, read_error};
@@ -67,7 +67,6 @@ pub struct Storage<D: Disk> {
 }
 
 impl<D: Disk> Storage<D> {
-    #[must_use]
     pub fn new(disk: D, reader: LogReader<D>) -> Self {
         Self {
             files: FileCache::new(disk.clone()),
@@ -84,7 +83,6 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Sets how compactions identify keys, and the memory for them.
-    #[must_use]
     pub fn with_key_map(mut self, hasher: KeyHasher, bytes: usize) -> Self {
         self.hasher = hasher;
         self.key_map_bytes = bytes;
@@ -92,14 +90,12 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Sets the average batch size from which flushes leave batches in pinned log segments instead of copying them.
-    #[must_use]
     pub fn with_min_pinned_batch_bytes(mut self, bytes: u64) -> Self {
         self.min_pinned_batch_bytes = bytes;
         self
     }
 
     /// Reserves disk space for the log, which received records cannot use.
-    #[must_use]
     pub fn with_reserved_bytes(mut self, bytes: u64) -> Self {
         self.reserved_bytes = bytes;
         self
@@ -139,7 +135,6 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Reads log entries for a follower. Returns `None` if one of them cannot be read.
-    #[must_use]
     pub fn fetch(&self, fetch: &Fetch) -> Option<Vec<Bytes>> {
         fetch.positions.iter().map(|position| self.reader.read(*position).ok()).collect()
     }
@@ -266,7 +261,7 @@ impl<D: Disk> Storage<D> {
     }
 
     fn pinned(&self) -> MutexGuard<'_, Option<PinnedSegments>> {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pinned.lock()
     }
 
     /// Appends records of another replica to a file. The first call creates the file; the last one completes it and
@@ -284,7 +279,7 @@ impl<D: Disk> Storage<D> {
         let failed = |error: io::Error| {
             if is_full(&error) { ReceiveError::Full } else { ReceiveError::Failed(error.to_string()) }
         };
-        let mut receiving = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut receiving = self.receiving.lock();
         // Take the writer out of the map: after an error it is dropped, which deletes the file.
         let existing = receiving.remove(&file);
         let mut writer =
@@ -321,7 +316,7 @@ impl<D: Disk> Storage<D> {
     pub fn remove(&self, files: &[SortedFileId]) -> io::Result<()> {
         let mut result = Ok(());
         for id in files {
-            self.receiving.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+            self.receiving.lock().remove(id);
             result = result.and(sorted::remove_sorted(&self.disk, *id));
             // Only after the deletion, so that no reader can open the file again.
             self.files.remove(*id);

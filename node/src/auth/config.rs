@@ -81,7 +81,6 @@ pub enum IssuersError {
 
 impl Config {
     /// The configuration of a peer with this data directory.
-    #[must_use]
     pub fn new(data_dir: &Path, issuers: Vec<IssuerConfig>) -> Self {
         let keys_file = data_dir.join(KEYS_FILE);
         Self {

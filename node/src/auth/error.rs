@@ -60,7 +60,6 @@ pub enum AuthError {
 
 impl AuthError {
     /// The reason in a form for programs.
-    #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
             Self::Missing => "missing",

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::iter;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -123,6 +123,6 @@ impl KeyRing {
     }
 
     fn verified(&self) -> MutexGuard<'_, TokenCache> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+        self.verified.lock()
     }
 }

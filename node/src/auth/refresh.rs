@@ -2,9 +2,10 @@
 
 use std::mem;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
 use super::config::{Config, IssuerConfig};
@@ -52,7 +53,7 @@ impl KeyStore {
 
     /// The keys that are accepted now.
     pub fn ring(&self) -> Arc<KeyRing> {
-        Arc::clone(&self.ring.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.ring.read())
     }
 
     /// Numbers of the configured issuers.
@@ -128,7 +129,7 @@ impl KeyStore {
             let ring = KeyRing::new(&self.config.issuers, &published);
             let keys = ring.key_count(&new.issuer);
             tracing::info!(issuer = label, name = new.issuer, keys, "accepting new signing keys");
-            *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(ring);
+            *self.ring.write() = Arc::new(ring);
         }
         if let Err(error) = save(self.config.keys_file.clone(), published.clone()).await {
             tracing::warn!(%error, "cannot save the signing keys; they must be fetched again after a restart");

@@ -1,7 +1,7 @@
 //! The threads that read from the disk.
 
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use hcube_broker::{Event, ReadError, ReadPlan, ReadToken};
 use hcube_consensus::Fetch;
 use hcube_log::disk::RealDisk;
 use hcube_storage::Storage;
+use parking_lot::{Condvar, Mutex};
 
 use crate::inbox::CoreSender;
 use crate::metrics::{Metrics, Queue};
@@ -62,7 +63,7 @@ impl AsRef<[u8]> for CountedBatch {
 
 impl Drop for CountedBatch {
     fn drop(&mut self) {
-        *self.results.bytes.lock().unwrap_or_else(PoisonError::into_inner) -= self.batch.len();
+        *self.results.bytes.lock() -= self.batch.len();
         self.results.freed.notify_all();
     }
 }
@@ -70,15 +71,14 @@ impl Drop for CountedBatch {
 impl ReadResults {
     /// Waits until there is memory, but not for long: its users may themselves wait for another read.
     fn wait(&self, bytes_max: usize) {
-        let bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
-        let _waited = self.freed.wait_timeout_while(bytes, MEMORY_WAIT, |bytes| *bytes > bytes_max);
+        self.freed.wait_while_for(&mut self.bytes.lock(), |bytes| *bytes > bytes_max, MEMORY_WAIT);
     }
 
     fn count(self: &Arc<Self>, batch: Bytes) -> Bytes {
         if batch.len() < COUNTED_BYTES_MIN {
             return batch;
         }
-        *self.bytes.lock().unwrap_or_else(PoisonError::into_inner) += batch.len();
+        *self.bytes.lock() += batch.len();
         Bytes::from_owner(CountedBatch { batch, results: Arc::clone(self) })
     }
 }
@@ -100,7 +100,7 @@ impl ReadQueue {
     /// Waits for the next job. Returns `None` once the core has ended.
     fn next(&self) -> Option<ReadJob> {
         // One thread waits for the channel, the others for the lock. Each job therefore wakes exactly one thread.
-        let job = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).recv().ok()?;
+        let job = self.jobs.lock().recv().ok()?;
         self.metrics.dequeued(Queue::Reads);
         Some(job)
     }
@@ -140,9 +140,9 @@ mod tests {
         let batch = results.count(vec![7; COUNTED_BYTES_MIN].into());
         let part = batch.slice(1..3);
         drop(batch);
-        assert_eq!((&part[..], *results.bytes.lock().unwrap()), (&[7, 7][..], COUNTED_BYTES_MIN));
+        assert_eq!((&part[..], *results.bytes.lock()), (&[7, 7][..], COUNTED_BYTES_MIN));
         drop(part);
-        assert_eq!(*results.bytes.lock().unwrap(), 0);
+        assert_eq!(*results.bytes.lock(), 0);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Appends the batches of producers.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use kacrab_protocol::generated::{
     BatchIndexAndErrorMessage, ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData,
     PartitionProduceResponse, ProduceRequestData, ProduceResponseData, TopicProduceResponse,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
@@ -219,7 +220,7 @@ impl ProducerConnection {
     }
 
     fn open_batches(&self) -> MutexGuard<'_, OpenBatches<(Name, i32)>> {
-        self.open_batches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open_batches.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Exchanges the addresses of peers with linked peers, see [`hcube_broker::address_book`].
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hcube_broker::address_book::{self, AddressBook, PeerAddress};
 use hcube_core::ids::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::LocalMember;
 use super::outbox::Outbox;
@@ -74,6 +75,6 @@ impl KnownAddresses {
     }
 
     fn lock(&self) -> MutexGuard<'_, AddressBook> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 }

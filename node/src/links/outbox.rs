@@ -5,9 +5,9 @@
 //! before it is written, so that TLS records reach the socket in the order of their numbers.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hcube_broker::Frame;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::Notify;
 
@@ -193,7 +193,7 @@ impl Outbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

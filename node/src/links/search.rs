@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -47,7 +48,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if !shared.missing_peers().is_empty() {
             for address in shared.peers.iter().filter(|address| **address != shared.address) {
                 for target in resolve(address).await {
-                    let is_new = busy.lock().unwrap_or_else(PoisonError::into_inner).insert(target);
+                    let is_new = busy.lock().insert(target);
                     if is_new {
                         attempts.spawn(attempt(Arc::clone(&shared), Arc::clone(&busy), target).boxed());
                     }
@@ -94,5 +95,5 @@ async fn attempt(shared: Arc<Shared>, busy: Busy, target: SocketAddr) {
             }
         }
     }
-    busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&target);
+    busy.lock().remove(&target);
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hcube_broker::{Event, Frame};
 use hcube_core::ids::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::outbox::Outbox;
 use crate::inbox::CoreSender;
@@ -148,7 +149,7 @@ impl LinkTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -16,7 +16,6 @@ use hcube_core::meta::{Meta, Placement};
 ///
 /// Replicas that are being removed still count. The relation is symmetric. Removed nodes and nodes with a lost disk
 /// have no links.
-#[must_use]
 pub fn linked_peers(meta: &Meta, node: NodeId) -> BTreeMap<NodeId, String> {
     let Some(own) = meta.members.get(&node) else { return BTreeMap::new() };
     let Placement { voters, leaving, .. } = &meta.metadata;

@@ -1,10 +1,9 @@
 //! Port-forwards against a fake API server.
 
-use std::sync::Mutex as Lock;
-
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use kube::client::Body;
+use parking_lot::Mutex as Lock;
 use serde_json::json;
 
 use super::pods::tests::{names, pod};
@@ -22,7 +21,7 @@ fn server(pods: Vec<Pod>, refusal: StatusCode) -> (kube::Client, Arc<Lock<Vec<St
         while let Some((request, send)) = handle.next_request().await {
             let (parts, body) = request.into_parts();
             let _ = body.collect().await.unwrap();
-            recorded.lock().unwrap().push(parts.uri.path().to_owned());
+            recorded.lock().push(parts.uri.path().to_owned());
             let path = parts.uri.path();
             let (status, answer) = if path.ends_with("/portforward") || path.ends_with("/token") {
                 let status = json!({"status": "Failure", "message": "refused", "code": refusal.as_u16()});
@@ -57,7 +56,7 @@ async fn all_ready_pods_are_tried_and_the_error_is_kept() {
     try_unreachable(&forward, &names().client_url()).await;
     let error = forward.last_error().unwrap();
     assert!(error.starts_with("forbidden: you may not forward a port to pod demo-"), "{error}");
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     for (pod, tried) in [("demo-0", true), ("demo-1", false), ("demo-2", true)] {
         let path = format!("/api/v1/namespaces/shop/pods/{pod}/portforward");
         assert_eq!(requests.contains(&path), tried, "{pod}: {requests:?}");
@@ -76,7 +75,7 @@ async fn a_hypercube_without_ready_pods_is_unreachable() {
 async fn the_first_line_of_the_secret_is_the_token() {
     let (client, requests) = server(vec![pod("demo-0", true, false)], StatusCode::FORBIDDEN);
     let forward = PortForward::open(client, names(), "default").await.unwrap();
-    let read_secret = || requests.lock().unwrap().iter().any(|path| path.contains("/secrets/"));
+    let read_secret = || requests.lock().iter().any(|path| path.contains("/secrets/"));
     assert!(!read_secret(), "the Secret is read on demand");
     assert_eq!(forward.token().await.unwrap(), "new");
     assert!(read_secret());
@@ -87,7 +86,7 @@ async fn only_clients_need_the_right_to_create_tokens() {
     let (client, requests) = server(vec![pod("demo-0", true, false)], StatusCode::FORBIDDEN);
     let forward = PortForward::open(client, names(), "billing/invoicer").await.unwrap();
     let path = "/api/v1/namespaces/billing/serviceaccounts/invoicer/token".to_owned();
-    assert!(requests.lock().unwrap().contains(&path));
+    assert!(requests.lock().contains(&path));
     let error = forward.connection().client().unwrap_err().to_string();
     assert!(error.contains("may not create serviceaccounts/token in namespace billing"), "{error}");
     assert!(forward.connection_with("administration").unwrap().client().is_ok());
@@ -110,5 +109,5 @@ async fn other_hosts_and_ports_are_rejected() {
         try_unreachable(&forward, other).await;
         assert!(forward.last_error().unwrap().contains("is not a peer of Hypercube demo"));
     }
-    assert!(!requests.lock().unwrap().iter().any(|path| path.ends_with("/portforward")));
+    assert!(!requests.lock().iter().any(|path| path.ends_with("/portforward")));
 }

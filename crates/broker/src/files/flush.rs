@@ -134,18 +134,19 @@ impl FlushQueue {
 
     /// Copies the live records of a file. With newer ones from the log, the copy would grow and be due again in each round of erasure.
     fn rewrite_alone(&mut self, cx: &mut Context<'_>, file: SortedFileId) {
-        let replica = cx.replicas.slots.get(&file.shard).filter(|replica| replica.files.contains_key(&file));
-        let Some(state_id) = replica.map(|replica| replica.state_id) else { return };
+        if cx.replicas.slots.get(&file.shard).is_none_or(|replica| !replica.files.contains_key(&file)) {
+            return;
+        }
         let merged = BTreeSet::from([file]);
         let inputs = flush_inputs(cx, file.shard, 0, &merged);
-        self.start_flush(cx, file.shard, 0, state_id, ShardState::Omitted, inputs, merged);
+        self.start_flush(cx, file.shard, 0, ShardState::Omitted, inputs, merged);
     }
 
     fn flush_metadata(&mut self, cx: &mut Context<'_>) {
         let indexes = cx.replicas.shards.indexes(ShardId::META).expect("each peer has the metadata");
         if indexes.applied > indexes.base {
             let state = ShardState::Metadata(Arc::clone(&cx.env.meta));
-            self.start_flush(cx, ShardId::META, indexes.applied, 0, state, Vec::new(), BTreeSet::new());
+            self.start_flush(cx, ShardId::META, indexes.applied, state, Vec::new(), BTreeSet::new());
         }
     }
 
@@ -163,8 +164,8 @@ impl FlushQueue {
         }
         let inputs = flush_inputs(cx, shard, u64::MAX, &merged);
         let replica = &cx.replicas.slots[&shard];
-        let (state_id, state) = (replica.state_id, ShardState::Slot(Box::new(replica.slot.clone())));
-        self.start_flush(cx, shard, indexes.applied, state_id, state, inputs, merged);
+        let state = ShardState::Slot(Box::new(replica.slot.clone()));
+        self.start_flush(cx, shard, indexes.applied, state, inputs, merged);
     }
 
     fn start_flush(
@@ -172,12 +173,16 @@ impl FlushQueue {
         cx: &mut Context<'_>,
         shard: ShardId,
         index: u64,
-        state_id: u64,
         state: ShardState,
         inputs: Vec<FlushInput>,
         merged: BTreeSet<SortedFileId>,
     ) {
-        let replica = cx.replicas.slots.get(&shard).map(|replica| replica.replica).unwrap_or_default();
+        let (replica, state_id) = cx
+            .replicas
+            .slots
+            .get(&shard)
+            .map(|replica| (replica.replica, replica.state_id))
+            .unwrap_or_default();
         let file = SortedFileId { shard, replica, generation: cx.rng.next_u64() };
         self.in_progress = Some(InProgress { shard, index, state_id, file, merged: merged.clone() });
         let flush = Flush { shard, index, state, file, inputs, merged };

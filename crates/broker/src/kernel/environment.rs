@@ -30,7 +30,6 @@ pub(crate) struct Environment {
 
 impl Environment {
     /// Whether this node was removed from the cluster.
-    #[must_use]
     pub fn is_removed(&self) -> bool {
         !self.meta.members.contains_key(&self.node)
     }

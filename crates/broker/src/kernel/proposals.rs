@@ -86,7 +86,6 @@ pub enum PublishDecision {
 impl Proposals {
     /// Decides how to handle a batch at the leader's time `now_ms`. With `may_begin_anywhere`, an unknown producer may have
     /// any sequence.
-    #[must_use]
     pub fn check_batch(
         &self,
         slot: &SlotStateMachine,
@@ -136,7 +135,6 @@ impl Proposals {
     }
 
     /// The transaction of an ID that will be open in a partition after all proposals are applied.
-    #[must_use]
     pub fn joined(
         &self,
         slot: &SlotStateMachine,
@@ -154,13 +152,11 @@ impl Proposals {
     }
 
     /// The log index of the last pending command that begins or ends a transaction in a partition, or holds its records.
-    #[must_use]
     pub fn transaction_index(&self, partition: PartitionId, id: &TransactionalId) -> Option<u64> {
         Some(self.transactions.get(&partition)?.get(id)?.0)
     }
 
     /// Whether the next batch of this producer would become part of a transaction.
-    #[must_use]
     pub fn has_transaction(
         &self,
         slot: &SlotStateMachine,
@@ -206,25 +202,21 @@ impl Proposals {
     }
 
     /// Whether the partition will be open after all proposals are applied.
-    #[must_use]
     pub fn is_open(&self, slot: &SlotStateMachine, id: PartitionId) -> bool {
         !self.closed.contains_key(&id.0) && (slot.partition(id).is_some() || self.opened.contains_key(&id))
     }
 
     /// Whether a command to close the topic is pending.
-    #[must_use]
     pub fn closes(&self, topic: TopicId) -> bool {
         self.closed.contains_key(&topic)
     }
 
     /// Whether a change of the slot's time is pending. Publishes must wait for it.
-    #[must_use]
     pub fn changes_time(&self) -> bool {
         self.time_change.is_some()
     }
 
     /// Bytes that the proposals will add to [`SlotStateMachine::state_bytes`].
-    #[must_use]
     pub fn added_bytes(&self) -> usize {
         self.added.values().sum()
     }

@@ -21,7 +21,6 @@ pub const GENESIS_INDEX: u64 = 1;
 pub const GENESIS_TERM: u64 = 1;
 
 /// The initial log content of a founding member.
-#[must_use]
 pub fn genesis_ops(meta: &Meta, node: NodeId) -> Vec<Op> {
     let mut ops = Vec::new();
     for (shard, placement) in meta.shards() {

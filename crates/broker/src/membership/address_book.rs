@@ -63,7 +63,6 @@ impl AddressBook {
     }
 
     /// The last known address of a node.
-    #[must_use]
     pub fn address(&self, node: NodeId) -> Option<&str> {
         self.known.get(&node).map(|known| known.address.as_str())
     }
@@ -86,7 +85,6 @@ impl AddressBook {
 
 /// Encodes addresses for a link: a `u32` count, then of each the node `u64`, the age in milliseconds `u64`, and the
 /// address after its `u32` length; little-endian.
-#[must_use]
 pub fn encode(addresses: &[PeerAddress]) -> Vec<u8> {
     let mut out = Vec::new();
     out.list(addresses.iter(), |out, PeerAddress { node, address, age_ms }| {

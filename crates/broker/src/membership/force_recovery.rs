@@ -61,7 +61,6 @@ pub(crate) fn force_metadata(cx: &mut Context<'_>, id: CallId, lost: &[NodeId], 
 }
 
 /// The epoch of the forced recovery that removed these nodes, if it has happened.
-#[must_use]
 pub fn recovered_in_epoch(meta: &Meta, lost: &[NodeId]) -> Option<u64> {
     let loss = meta.losses.iter().rev().find(|loss| loss.shard == ShardId::META)?;
     lost.iter().all(|node| meta.is_gone(*node)).then_some(loss.epoch)

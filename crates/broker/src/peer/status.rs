@@ -81,7 +81,6 @@ pub struct ShardStatus {
 }
 
 impl Peer {
-    #[must_use]
     pub fn status(&self) -> Status {
         let shards: BTreeMap<ShardId, ShardStatus> = self
             .kernel
@@ -173,7 +172,6 @@ impl Peer {
     }
 
     /// The configuration of a shard, as applied by the local replica.
-    #[must_use]
     pub fn conf(&self, shard: ShardId) -> Option<&ConfState> {
         self.kernel.replicas.shards.conf(shard)
     }
@@ -188,31 +186,26 @@ impl Peer {
     }
 
     /// The local replica of a shard.
-    #[must_use]
     pub fn replica(&self, shard: ShardId) -> Option<ReplicaId> {
         self.kernel.replicas.shards.replica(shard)
     }
 
     /// Members, placement and topics, as applied by this peer.
-    #[must_use]
     pub fn meta(&self) -> &Arc<Meta> {
         &self.kernel.env.meta
     }
 
     /// The state of a slot on this peer.
-    #[must_use]
     pub fn slot(&self, shard: ShardId) -> Option<&crate::slot::SlotStateMachine> {
         self.kernel.replicas.slots.get(&shard).map(|replica| &replica.slot)
     }
 
     /// The Raft role of the local replica of a shard.
-    #[must_use]
     pub fn role(&self, shard: ShardId) -> Option<hcube_consensus::Role> {
         self.kernel.replicas.shards.role(shard)
     }
 
     /// The invitation for a new member, if the metadata has a member with this incarnation.
-    #[must_use]
     pub fn invitation(&self, incarnation: Incarnation) -> Option<Invitation> {
         let member =
             self.kernel.env.meta.members.values().find(|member| member.incarnation == incarnation)?;

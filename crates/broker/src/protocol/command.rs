@@ -197,13 +197,11 @@ pub struct PreviousRegistration {
 }
 
 /// Whether an entry of a slot's log is a publish, and does not end a transaction.
-#[must_use]
 pub fn is_publish(entry: &[u8]) -> bool {
     matches!(entry.first(), Some(&(PUBLISH_TAG | BEGIN_TAG)))
 }
 
 impl SlotCommand {
-    #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         match self {
@@ -360,7 +358,6 @@ impl SlotCommand {
 }
 
 /// The record batch of a log entry, if the entry is a publish.
-#[must_use]
 pub fn batch_of(entry: &Bytes) -> Option<Bytes> {
     let (_, start) = split_mark(entry)?;
     (entry.get(start) == Some(&PUBLISH_TAG) && entry.len() > start + PUBLISH_HEADER_BYTES)

@@ -109,13 +109,11 @@ enum Section {
 }
 
 impl Frame {
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.encode_to(Vec::new())
     }
 
     /// The size of the encoded frame, approximately. Takes no time for each byte.
-    #[must_use]
     pub fn expected_bytes(&self) -> usize {
         match self {
             Self::Raft(envelopes) => max_raft_frame_bytes(envelopes),
@@ -126,7 +124,6 @@ impl Frame {
     }
 
     /// Appends the frame to a buffer.
-    #[must_use]
     pub fn encode_to(&self, mut out: Vec<u8>) -> Vec<u8> {
         // Reserving the final size avoids repeated copies.
         out.reserve(self.expected_bytes());
@@ -250,7 +247,6 @@ impl Frame {
 }
 
 /// Upper bound of the size of a frame with these Raft messages.
-#[must_use]
 pub fn max_raft_frame_bytes(envelopes: &[Envelope]) -> usize {
     let tag_and_count = 1 + size_of::<u32>();
     tag_and_count + envelopes.iter().map(Envelope::encoded_bytes_at_most).sum::<usize>()

@@ -39,7 +39,6 @@ impl Default for ChangedOffsets {
 }
 
 impl ChangedOffsets {
-    #[must_use]
     pub fn of(record: &Record) -> Option<Self> {
         postcard::from_bytes(&record.headers.iter().find(|(name, _)| name == HEADER)?.1).ok()
     }

@@ -39,7 +39,6 @@ pub struct FileUsage {
 
 impl FileUsage {
     /// Size of the deleted batches.
-    #[must_use]
     pub fn dead_bytes(&self) -> u64 {
         self.file.batch_bytes.saturating_sub(self.live_bytes)
     }
@@ -47,7 +46,6 @@ impl FileUsage {
 
 impl MergePolicy {
     /// The files to merge next. Empty if no merge is necessary.
-    #[must_use]
     pub fn select_files(&self, files: &[FileUsage]) -> BTreeSet<SortedFileId> {
         let dead = self.mostly_dead(files);
         if dead.is_empty() { self.similar_size(files) } else { dead }

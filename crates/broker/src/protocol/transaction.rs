@@ -28,7 +28,6 @@ pub struct TransactionalId {
 
 impl TransactionalId {
     /// The slot that coordinates its transactions.
-    #[must_use]
     pub fn slot(&self, slots: u16) -> Slot {
         slot_of(&alias_of(&self.to_string()), 0, slots)
     }
@@ -60,7 +59,6 @@ pub struct ProducerEpoch {
 
 impl ProducerEpoch {
     /// The first epoch of a producer with a random number.
-    #[must_use]
     pub fn first(random: u64) -> Self {
         Self { number: (random >> 1).max(1), epoch: 0 }
     }

@@ -83,7 +83,6 @@ impl<Partition: Ord + Clone> OpenBatches<Partition> {
     }
 
     /// Whether the producer will send the batch before this one again.
-    #[must_use]
     pub fn awaits_previous(&self, partition: &Partition, batch: OpenBatch) -> bool {
         batch.is_successor
             && self.0.get(partition).is_some_and(|batches| batches.after_ended != batch.producer)

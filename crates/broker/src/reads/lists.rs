@@ -11,7 +11,6 @@ const TURN_BYTES_MAX: usize = 8 << 20;
 const SMALL_BYTES: usize = 4 << 10;
 
 /// The approximate memory of an answer that is a list, or 0.
-#[must_use]
 pub fn list_bytes(answer: &Answer) -> usize {
     match answer {
         Answer::TransactionalIds(ids) => ids.iter().map(|(id, state)| id_bytes(id, state)).sum(),

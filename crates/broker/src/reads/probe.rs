@@ -24,7 +24,6 @@ pub struct ReadBounds {
 
 impl ReadBounds {
     /// `ends` is `None` if the partition has never had a transaction.
-    #[must_use]
     pub fn new(log_start: u64, end: u64, ends: Option<IsolatedEnds>) -> Self {
         let IsolatedEnds { committed, uncommitted } =
             ends.unwrap_or(IsolatedEnds { committed: end, uncommitted: end });
@@ -32,7 +31,6 @@ impl ReadBounds {
     }
 
     /// The later one of two states of a partition.
-    #[must_use]
     pub fn later(self, other: Self) -> Self {
         Self {
             log_start: self.log_start.max(other.log_start),

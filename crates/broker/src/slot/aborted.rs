@@ -39,12 +39,10 @@ impl AbortedList {
         self.all.push(records);
     }
 
-    #[must_use]
     pub fn all(&self) -> &[TransactionRecords] {
         &self.all
     }
 
-    #[must_use]
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }
@@ -95,7 +93,6 @@ impl AbortedList {
         spans
     }
 
-    #[must_use]
     pub fn within(&self, offsets: &Range<u64>) -> AbortedBatches {
         let cut = self.all.iter().map(|records| TransactionRecords {
             first: records.first.max(offsets.start),
@@ -110,7 +107,6 @@ impl AbortedList {
 
 impl AbortedBatches {
     /// Treats the batches of these transactions as aborted too.
-    #[must_use]
     pub fn and(mut self, others: impl Iterator<Item = TransactionRecords>) -> Self {
         self.0.extend(others);
         self.0.sort_unstable();
@@ -118,20 +114,17 @@ impl AbortedBatches {
     }
 
     /// Whether the batch of this producer that ends at this offset is among them.
-    #[must_use]
     pub fn contains(&self, producer: ProducerId, batch_end: u64) -> bool {
         let next = self.0.partition_point(|records| (records.producer, records.end) < (producer, batch_end));
         self.0.get(next).is_some_and(|records| records.producer == producer && records.first < batch_end)
     }
 
     /// Whether any of them may be in these offsets.
-    #[must_use]
     pub fn overlaps(&self, offsets: &Range<u64>) -> bool {
         self.0.iter().any(|records| records.first < offsets.end && offsets.start < records.end)
     }
 
     /// The offset after the last one. 0 if there are none.
-    #[must_use]
     pub fn end(&self) -> u64 {
         self.0.iter().map(|records| records.end).max().unwrap_or(0)
     }

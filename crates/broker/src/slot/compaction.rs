@@ -30,7 +30,6 @@ impl DecisionTime {
 
 impl PartitionState {
     /// Whether this replica has not carried out the decision yet.
-    #[must_use]
     pub fn has_compaction_work(&self) -> bool {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(self.log_start()) < decision.below
@@ -39,7 +38,6 @@ impl PartitionState {
     }
 
     /// How far the leader wants aborted records to be cleared. `is_crowded` is whether the slot has too many.
-    #[must_use]
     pub fn decide_clearing(&self, is_crowded: bool, feature_level: u32) -> u64 {
         let Some(aborted) = self.aborted() else { return 0 };
         let decided = self.compaction().decision.clear_below;
@@ -50,7 +48,6 @@ impl PartitionState {
 
     /// Whether this replica may still have a value whose tombstone is gone on another one, or is waiting to go. A reader that received the
     /// value here might never see the tombstone.
-    #[must_use]
     pub fn may_have_deleted_values(&self, from: u64) -> bool {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(from) < decision.horizon
@@ -58,7 +55,6 @@ impl PartitionState {
     }
 
     /// A new leader may be behind its predecessor. It has to end the wait of these tombstones before it delivers their values.
-    #[must_use]
     pub fn has_values_of_waiting_tombstones(&self) -> bool {
         let CompactionState { decision, marks } = self.compaction();
         marks.compacted.max(self.log_start()).max(decision.horizon) < decision.next_horizon
@@ -66,7 +62,6 @@ impl PartitionState {
     }
 
     /// The leader's next decision. `holds_horizon` keeps all tombstones for now.
-    #[must_use]
     pub fn decide_compaction(
         &self,
         rules: &CompactionRules,

@@ -29,7 +29,6 @@ pub struct MessageCount {
 }
 
 impl MessageCount {
-    #[must_use]
     pub fn all(self) -> u64 {
         self.committed + self.open
     }
@@ -54,13 +53,11 @@ pub struct Tally {
 }
 
 impl PartitionState {
-    #[must_use]
     pub fn ends(&self) -> PartitionEnds {
         let open = self.transactions().map(|_| self.open_records().collect());
         PartitionEnds { visible: self.visible_end(), stored: StoredEnd(self.next_offset()), open }
     }
 
-    #[must_use]
     pub fn tally(&self, from: u64) -> Tally {
         let estimated = self.estimated_part(from.max(self.log_start()));
         Tally {
@@ -72,13 +69,11 @@ impl PartitionState {
     }
 
     /// The number of committed messages.
-    #[must_use]
     pub fn messages(&self, range: &Range<u64>) -> u64 {
         self.count(range).committed
     }
 
     /// Up to the stored end, even an estimate is 0 only if there is no message.
-    #[must_use]
     pub fn count(&self, range: &Range<u64>) -> MessageCount {
         let range = range.start.max(self.log_start())..range.end.min(self.next_offset());
         let offsets = range.end.saturating_sub(range.start);
@@ -103,7 +98,6 @@ impl PartitionState {
     }
 
     /// The number of messages below an offset that a group has neither finished nor given up.
-    #[must_use]
     pub fn unfinished(&self, progress: &GroupProgress, below: u64) -> u64 {
         let leased =
             progress.leased().overlapping(&(0..below)).map(|(run, _)| run.end.min(below) - run.start);
@@ -116,14 +110,12 @@ impl PartitionState {
     }
 
     /// The approximate timestamp of the first message from this offset on, in milliseconds since 1970.
-    #[must_use]
     pub fn next_message_ms(&self, from: u64) -> Option<u64> {
         let mut parts = self.chunks_from(from).take(STEPS_MAX).map(|chunk| chunk.first.max(from)..chunk.end);
         self.timestamp_at(parts.find(|part| self.count(part).all() > 0).map_or(from, |part| part.start))
     }
 
     /// What a deletion below this offset removes. `None` if each offset counts as a message.
-    #[must_use]
     pub fn deleted_messages(&self, below: u64) -> Option<DeletedMessages> {
         if !self.may_have_holes() || below > self.next_offset() {
             return None;
@@ -145,7 +137,6 @@ impl PartitionState {
     }
 
     /// Like [`Self::deleted_messages`], also for those of `groups` that have no progress here. `None` if there is no such loss.
-    #[must_use]
     pub fn deleted_messages_of(
         &self,
         groups: impl Iterator<Item = (ConsumerGroupId, bool)>,

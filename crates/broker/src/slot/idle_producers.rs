@@ -24,7 +24,6 @@ const SOFT_LIMIT: usize = PRODUCERS_MAX / 2;
 impl SlotStateMachine {
     /// Whether the leader may propose the first batch of a producer. `proposed` new producers are already in the log,
     /// and `last_ms` is the latest timestamp there.
-    #[must_use]
     pub fn accepts_new_producer(&self, proposed: usize, last_ms: u64, next_ms: u64) -> bool {
         // The first batch of a period is always accepted, because it removes idle producers.
         self.producers + proposed < PRODUCERS_MAX || begins_period(last_ms, next_ms)

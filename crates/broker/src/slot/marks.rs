@@ -40,7 +40,6 @@ impl CompactionDecision {
 
 impl CompactionMarks {
     /// The marks of a replica whose records consist of two parts with these marks.
-    #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
             compacted: self.compacted.min(other.compacted),
@@ -51,7 +50,6 @@ impl CompactionMarks {
     }
 
     /// The marks of only the records from `first` on. Those are replaced by no earlier one.
-    #[must_use]
     pub fn of_part(self, first: u64) -> Self {
         let dropped = if self.dropped > first { self.dropped } else { 0 };
         Self {
@@ -63,7 +61,6 @@ impl CompactionMarks {
     }
 
     /// The marks of only the records below `end`. The later ones will come from the log, which is never compacted.
-    #[must_use]
     pub fn below(self, end: u64) -> Self {
         let dropped = self.dropped.min(end);
         Self {

@@ -75,48 +75,40 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
-    #[must_use]
     pub fn new(opened_version: u64) -> Self {
         Self { opened_version, ..Self::default() }
     }
 
     /// The topics version of the leader that opened the partition. The topic existed in that version.
-    #[must_use]
     pub fn opened_version(&self) -> u64 {
         self.opened_version
     }
 
     /// The first offset that is not deleted.
-    #[must_use]
     pub fn log_start(&self) -> u64 {
         self.log_start
     }
 
     /// A reader at this offset or a later one has missed no message.
-    #[must_use]
     pub fn complete_from(&self) -> u64 {
         self.log_start - self.deleted_holes
     }
 
     /// The offset of the next record. All records below it are committed.
-    #[must_use]
     pub fn next_offset(&self) -> u64 {
         self.next_offset
     }
 
     /// The stored records, as hcube's own readers see them.
-    #[must_use]
     pub fn offsets(&self) -> Range<u64> {
         self.log_start..self.visible_end().0
     }
 
     /// Timestamp of the newest record, in milliseconds since 1970; 0 without records.
-    #[must_use]
     pub fn timestamp_ms(&self) -> u64 {
         self.timestamp_ms
     }
 
-    #[must_use]
     pub fn compaction(&self) -> CompactionState {
         self.compaction
     }
@@ -126,13 +118,11 @@ impl PartitionState {
     }
 
     /// Whether the partition has ever been compacted, here or on a replica that sent its records.
-    #[must_use]
     pub fn is_compacted(&self) -> bool {
         self.compaction != CompactionState::default()
     }
 
     /// Whether some offsets may have no record for a reader.
-    #[must_use]
     pub fn may_have_holes(&self) -> bool {
         self.is_compacted() || self.transactions.is_some()
     }
@@ -150,7 +140,6 @@ impl PartitionState {
     }
 
     /// About how many offsets from `first` on have this many records.
-    #[must_use]
     pub fn offsets_for(&self, first: u64, records: u64) -> u64 {
         let Some(chunk) = self.chunks_from(first).next().filter(|chunk| chunk.holes > 0) else {
             return records;
@@ -161,7 +150,6 @@ impl PartitionState {
     }
 
     /// The progress of a consumer group, if it has received a record.
-    #[must_use]
     pub fn group(&self, group: ConsumerGroupId) -> Option<&GroupProgress> {
         self.groups.get(&group)
     }
@@ -227,24 +215,20 @@ impl PartitionState {
     }
 
     /// The last batch of each producer.
-    #[must_use]
     pub fn producer_views(&self) -> Vec<super::producers::ProducerView> {
         self.producers.views().collect()
     }
 
-    #[must_use]
     pub fn producer(&self, id: ProducerId) -> Option<&ProducerState> {
         self.producers.get(id)
     }
 
     /// Total size of the batches.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.bytes).sum()
     }
 
     /// Total size of the batches, without the deleted part of the first chunk. That part is estimated.
-    #[must_use]
     pub fn remaining_bytes(&self) -> u64 {
         let deleted = self.chunks.front().map_or(0, |chunk| {
             let (deleted, records) = (self.log_start.saturating_sub(chunk.first), chunk.end - chunk.first);
@@ -266,7 +250,6 @@ impl PartitionState {
     }
 
     /// The first chunk with a record that is not older than `timestamp_ms`.
-    #[must_use]
     pub fn chunk_at_timestamp(&self, timestamp_ms: u64) -> Option<&Chunk> {
         self.chunks.get(self.chunks.partition_point(|chunk| chunk.timestamp_ms < timestamp_ms))
     }
@@ -279,7 +262,6 @@ impl PartitionState {
 
     /// The approximate timestamp of a record, in milliseconds since 1970. Between the newest records of two chunks it is
     /// interpolated.
-    #[must_use]
     pub fn timestamp_at(&self, offset: u64) -> Option<u64> {
         let at = self.chunks.partition_point(|chunk| chunk.end <= offset);
         let chunk = self.chunks.get(at)?;
@@ -294,7 +276,6 @@ impl PartitionState {
     }
 
     /// The end of the records from `range.start` on that have about `bytes_max` bytes together. At least one record.
-    #[must_use]
     pub fn end_within(&self, range: &std::ops::Range<u64>, bytes_max: u64) -> u64 {
         let mut bytes_left = bytes_max;
         for chunk in self.chunks_from(range.start) {
@@ -311,7 +292,6 @@ impl PartitionState {
     }
 
     /// Checks whether the batch is the next one of its producer.
-    #[must_use]
     pub fn admit(&self, batch: &Batch) -> Admission {
         let producer = batch.producer();
         if producer.id == ProducerId::NONE {
@@ -455,7 +435,6 @@ impl PartitionState {
     }
 
     /// Timestamp of the newest record in the chunk with this offset.
-    #[must_use]
     pub fn chunk_timestamp_ms(&self, offset: u64) -> Option<u64> {
         self.chunks_from(offset).next().map(|chunk| chunk.timestamp_ms)
     }
@@ -471,7 +450,6 @@ impl PartitionState {
 
 impl Chunk {
     /// This chunk and the next one together, at the location of the next one.
-    #[must_use]
     pub fn followed_by(self, next: Self) -> Self {
         let greatest_ms = if failpoints::is_enabled(Failpoint::GreatestTimeOfLastChunk) {
             next.greatest_ms
@@ -489,7 +467,6 @@ impl Chunk {
 
     /// The chunk without the offsets outside of a range within it. Its size is an estimate then. With the size of the whole chunk,
     /// retention would delete too much.
-    #[must_use]
     pub fn part(self, first: u64, end: u64) -> Self {
         let bytes = u128::from(self.bytes) * u128::from(end - first) / u128::from(self.end - self.first);
         let bytes = u64::try_from(bytes).unwrap_or(self.bytes).max(1);

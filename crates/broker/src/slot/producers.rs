@@ -58,19 +58,16 @@ pub enum SequenceError {
 }
 
 /// Compares epochs. They wrap around (serial number arithmetic, RFC 1982), so that every epoch has a later one.
-#[must_use]
 pub fn is_later_epoch(epoch: u32, than: u32) -> bool {
     epoch != than && epoch.wrapping_sub(than) < 1 << 31
 }
 
 impl ProducerState {
-    #[must_use]
     pub fn first(producer: BatchProducer, batch: BatchMetadata) -> Self {
         Self { epoch: producer.epoch, batches: VecDeque::from([batch]) }
     }
 
     /// Checks whether a batch follows the previous ones.
-    #[must_use]
     pub fn admit(state: Option<&Self>, batch: &Batch) -> Admission {
         let (producer, records) = (batch.producer(), batch.records_count());
         let first = |error| if producer.sequence == 0 { Admission::New } else { Admission::Refused(error) };
@@ -108,7 +105,6 @@ impl ProducerState {
         }
     }
 
-    #[must_use]
     pub fn last(&self) -> Option<&BatchMetadata> {
         self.batches.back()
     }
@@ -123,7 +119,6 @@ impl ProducerState {
 pub struct Producers(BTreeMap<ProducerId, ProducerState>);
 
 impl Producers {
-    #[must_use]
     pub fn get(&self, id: ProducerId) -> Option<&ProducerState> {
         self.0.get(&id)
     }
@@ -139,7 +134,6 @@ impl Producers {
         }
     }
 
-    #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }

@@ -144,7 +144,6 @@ impl<T: Clone> Runs<T> {
         self.runs.iter().map(|(first, (end, value))| (*first..*end, value))
     }
 
-    #[must_use]
     pub fn records(&self) -> u64 {
         self.records
     }
@@ -167,7 +166,6 @@ pub struct ChangeContext {
 }
 
 impl GroupProgress {
-    #[must_use]
     pub fn new(start: u64, ordered: bool) -> Self {
         Self {
             ordered,
@@ -318,7 +316,6 @@ impl GroupProgress {
             .insert(range, Returned { lease, failures, failed_ms: self.keeps_times.then_some(failed_ms) });
     }
 
-    #[must_use]
     pub fn keeps_times(&self) -> bool {
         self.keeps_times
     }
@@ -360,7 +357,6 @@ impl GroupProgress {
     }
 
     /// The next run of records to hand out. `is_due` decides whether the delay of a failed run has passed. None below `due_from` is due.
-    #[must_use]
     pub fn next_run(
         &self,
         rules: GroupRules,
@@ -393,31 +389,26 @@ impl GroupProgress {
     }
 
     /// Whether the group has so many unfinished or dead records that it receives no new ones.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.dead.records >= OPEN_RECORDS_MAX || (!self.ordered && self.open_records() >= OPEN_RECORDS_MAX)
     }
 
     /// The run that this request has leased.
-    #[must_use]
     pub fn run_of(&self, holder: u64) -> Option<(Range<u64>, &Lease)> {
         self.leased.iter().find(|(_, run)| run.holder == holder)
     }
 
     /// Whether some of the records are leased under this lease.
-    #[must_use]
     pub fn is_leased(&self, lease: u64, range: &Range<u64>) -> bool {
         self.leased.overlapping(range).any(|(_, run)| run.lease == lease)
     }
 
     /// Whether the record was handed out before and waits for another consumer.
-    #[must_use]
     pub fn is_returned(&self, offset: u64) -> bool {
         self.returned.overlapping(&(offset..offset + 1)).next().is_some()
     }
 
     /// Whether an outcome has taken effect, now or before. Otherwise another consumer has received the records.
-    #[must_use]
     pub fn has_effect(&self, change: &GroupChange) -> bool {
         match change {
             GroupChange::Settle { outcome: DeliveryOutcome::Done, first, end, .. } => {
@@ -441,35 +432,29 @@ impl GroupProgress {
     }
 
     /// The oldest record that is not finished or dead, or the next one to hand out.
-    #[must_use]
     pub fn oldest_unfinished(&self) -> u64 {
         let open = self.leased.first().into_iter().chain(self.returned.first());
         open.min().unwrap_or(self.frontier)
     }
 
     /// No record from this offset on was handed out.
-    #[must_use]
     pub fn frontier(&self) -> u64 {
         self.frontier
     }
 
-    #[must_use]
     pub fn leased(&self) -> &Runs<Lease> {
         &self.leased
     }
 
-    #[must_use]
     pub fn returned(&self) -> &Runs<Returned> {
         &self.returned
     }
 
-    #[must_use]
     pub fn dead(&self) -> &Runs<Dead> {
         &self.dead
     }
 
     /// Number of records that retention deleted before they were finished.
-    #[must_use]
     pub fn expired(&self) -> u64 {
         self.expired
     }
@@ -491,7 +476,6 @@ impl GroupProgress {
 }
 
 /// Upper bound of what changes add to [`GroupProgress::state_bytes`].
-#[must_use]
 pub fn added_bytes(is_new: bool, rules: GroupRules, changes: &[GroupChange]) -> usize {
     let added = |change: &GroupChange| match change {
         GroupChange::Take { .. } | GroupChange::Skip { .. } | GroupChange::Shorten { .. }
@@ -519,7 +503,6 @@ fn reason_bytes(run: &Range<u64>, reason: &str) -> usize {
 }
 
 /// How many records a group can receive with this number of bytes for its progress.
-#[must_use]
 pub fn records_within(rules: GroupRules, bytes: usize) -> u64 {
     match bytes / RUN_BYTES {
         runs if rules.ordered => {

@@ -38,7 +38,6 @@ enum Section {
 impl SlotStateMachine {
     /// # Panics
     /// If records are still in the log: a snapshot replaces the log up to its index.
-    #[must_use]
     pub fn encode(&self) -> Bytes {
         let compacted = self.partitions().filter(|(_, state)| state.may_have_holes());
         let mut sections: Vec<Section> = compacted

@@ -33,7 +33,6 @@ impl TimeCorrection {
 
 impl SlotStateMachine {
     /// The last correction of the time, unless it was confirmed or undone.
-    #[must_use]
     pub fn time_correction(&self) -> Option<TimeCorrection> {
         self.correction
     }

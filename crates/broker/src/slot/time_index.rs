@@ -20,7 +20,6 @@ pub struct TimeSpan {
 
 impl SlotStateMachine {
     /// All stored records of a partition, in order.
-    #[must_use]
     pub fn time_spans(&self, partition: PartitionId) -> Vec<TimeSpan> {
         let Some(state) = self.partition(partition) else { return Vec::new() };
         let mut spans: Vec<Chunk> = Vec::new();

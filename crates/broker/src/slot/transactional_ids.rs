@@ -60,19 +60,16 @@ pub struct TransactionalIdState {
 pub struct TransactionalIds(BTreeMap<TransactionalId, TransactionalIdState>);
 
 impl TransactionalIdState {
-    #[must_use]
     pub fn producer(&self) -> ProducerEpoch {
         self.current.producer
     }
 
     /// Whether the last transaction that has ended was committed. `None` after a new producer has begun.
-    #[must_use]
     pub fn last_outcome(&self) -> Option<bool> {
         self.current.committed.or(self.previous.and_then(|previous| previous.committed))
     }
 
     /// Whether a new transaction has to wait for the end of the last one.
-    #[must_use]
     pub fn is_ending(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.commits.is_some())
     }
@@ -195,7 +192,6 @@ impl TransactionalIdState {
 }
 
 impl TransactionalIds {
-    #[must_use]
     pub fn get(&self, id: &TransactionalId) -> Option<&TransactionalIdState> {
         self.0.get(id)
     }

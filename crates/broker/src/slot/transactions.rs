@@ -18,13 +18,11 @@ use crate::transaction::{
 
 impl PartitionState {
     /// The open transactions, oldest first.
-    #[must_use]
     pub fn open_transactions(&self) -> &[OpenTransaction] {
         self.transactions().map_or(&[], |transactions| &transactions.open)
     }
 
     /// `None` if the partition has never had a transaction.
-    #[must_use]
     pub fn aborted(&self) -> Option<&AbortedList> {
         self.transactions().map(|transactions| &transactions.aborted)
     }
@@ -38,7 +36,6 @@ impl PartitionState {
     }
 
     /// Where the partition ends for a reader.
-    #[must_use]
     pub fn end_for(&self, isolation: Isolation) -> u64 {
         let Some(transactions) = self.transactions() else { return self.next_offset() };
         let oldest =
@@ -54,13 +51,11 @@ impl PartitionState {
     }
 
     /// Where the partition ends for hcube's own readers.
-    #[must_use]
     pub fn visible_end(&self) -> VisibleEnd {
         VisibleEnd(self.end_for(Isolation::Visible))
     }
 
     /// `None` if the partition has never had a transaction.
-    #[must_use]
     pub fn isolated_ends(&self) -> Option<IsolatedEnds> {
         self.transactions().map(|_| IsolatedEnds {
             committed: self.end_for(Isolation::Committed),
@@ -123,7 +118,6 @@ impl PartitionState {
 
 impl SlotStateMachine {
     /// The number of aborted transactions whose records this replica still has.
-    #[must_use]
     pub fn aborted_count(&self) -> usize {
         self.partitions.values().filter_map(PartitionState::aborted).map(|list| list.all().len()).sum()
     }

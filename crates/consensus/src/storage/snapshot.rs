@@ -16,7 +16,6 @@ pub struct SnapshotData {
 
 impl SnapshotData {
     /// Encodes the data for a Raft message.
-    #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         out.bytes(&self.state);

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hcube_core::rng::Rng;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Disk, File};
 
@@ -100,7 +101,6 @@ impl DiskState {
 
 impl FaultyDisk {
     /// An empty disk without faults.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -130,14 +130,12 @@ impl FaultyDisk {
     }
 
     /// Copies the disk. In the copy everything is durable, and there are no faults.
-    #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.lock();
         DiskState::of(&state.files, &state.dirs, Inode::fork)
     }
 
     /// Copies only the durable content, which is sure to survive a crash now.
-    #[must_use]
     pub fn durable_fork(&self) -> Self {
         let state = self.lock();
         DiskState::of(&state.durable_files, &state.durable_dirs, Inode::durable_fork)
@@ -191,13 +189,11 @@ impl FaultyDisk {
         self.lock().operation_limit = operations;
     }
 
-    #[must_use]
     pub fn counters(&self) -> Counters {
         self.lock().counters
     }
 
     /// The paths of all files with their sizes, sorted by path.
-    #[must_use]
     pub fn files(&self) -> Vec<(String, u64)> {
         let state = self.lock();
         state.files.iter().map(|(path, inode)| (path.clone(), lock(inode).len())).collect()
@@ -214,7 +210,7 @@ impl FaultyDisk {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The directory of a path, `""` for a file in the data directory itself.

@@ -60,12 +60,10 @@ impl RealDisk {
     }
 
     /// Leaves it to the receiver to free large deleted files, while the channel has room and the disk this much free space.
-    #[must_use]
     pub fn with_deletions(self, files: SyncSender<DeletedFile>, free_bytes_min: u64) -> Self {
         Self { deletions: Some(DeletionQueue { files, free_bytes_min }), ..self }
     }
 
-    #[must_use]
     pub fn root(&self) -> &Path {
         &self.dir.root
     }

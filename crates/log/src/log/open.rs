@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use hcube_core::ids::Incarnation;
+use parking_lot::RwLock;
 
 use super::{Config, Log, reserve};
 use crate::disk::{Disk, File, zero};

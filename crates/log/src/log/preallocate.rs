@@ -6,7 +6,7 @@
 //! Free space of one more segment is left to the sorted files, because no segment can be reclaimed without them.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::{Log, RecycledFile};
 use crate::disk::{Disk, is_full};
@@ -43,7 +43,6 @@ impl<D: Disk> Preallocation<D> {
     /// Allocates the segment. Takes one sync with a recycled file, and tens of milliseconds of writing without one.
     ///
     /// `throttle` is called with the number of bytes before each write. It may sleep, or cancel the job with an error.
-    #[must_use]
     pub fn run(self, mut throttle: impl FnMut(u64) -> io::Result<()>) -> PreallocatedSegment<D> {
         let Self { disk, is_reserve, number, salt, bytes, recycled, reserve_only } = self;
         let reserved = reserve_only && recycled.is_none();
@@ -74,7 +73,6 @@ impl<D: Disk> Log<D> {
     ///
     /// Publishes must be refused while this is true, so that the remaining space serves votes, retention and deletes.
     /// [`Log::reclaim`] retries the allocation. Callers that free space in another way call [`Log::preallocate_segment`].
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.full
     }
@@ -224,7 +222,7 @@ impl<D: Disk> Log<D> {
         } else {
             self.reserved.remove(&number);
         }
-        self.files.write().unwrap_or_else(PoisonError::into_inner).insert(number, file);
+        self.files.write().insert(number, file);
     }
 
     /// Number of the newest segment, including preallocated ones.

@@ -3,7 +3,7 @@
 //! Zero-filling a new segment writes every byte of the log twice. A recycled file only needs a new header: its old frames
 //! fail their checksum, because the salt depends on the segment number.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use super::Log;
 use crate::disk::{Disk, File};
@@ -91,7 +91,7 @@ impl<D: Disk> Log<D> {
     pub(super) fn forget(&mut self, number: u64) -> Option<Arc<D::File>> {
         self.sizes.remove(&number);
         self.reserved.remove(&number);
-        self.files.write().unwrap_or_else(PoisonError::into_inner).remove(&number)
+        self.files.write().remove(&number)
     }
 }
 

@@ -27,7 +27,6 @@ impl<D: Disk> Log<D> {
         self.renewal = Some(Renewal::Requested);
     }
 
-    #[must_use]
     pub fn is_renewing(&self) -> bool {
         self.renewal.is_some()
     }

@@ -71,26 +71,22 @@ impl<D: Disk> SortedFile<D> {
         Ok(Self { shared: Arc::new(Shared { meta, content, footer, rows_end }) })
     }
 
-    #[must_use]
     pub fn meta(&self) -> SortedFileMeta {
         self.shared.meta
     }
 
     /// Number of open file descriptors.
-    #[must_use]
     pub fn open_files(&self) -> usize {
         self.shared.content.open_files()
     }
 
     /// The contents by topic and partition.
-    #[must_use]
     pub fn partitions(&self) -> &BTreeMap<(TopicId, u16), PartitionRange> {
         &self.shared.footer.partitions
     }
 
     /// The position in the file where a scan for `offset` must start. `None` if the file has nothing at or after the
     /// offset.
-    #[must_use]
     pub fn find(&self, topic: TopicId, partition: u16, offset: u64) -> Option<u64> {
         let range = self.partitions().get(&(topic, partition)).filter(|range| offset < range.end_offset)?;
         let after = range.index.partition_point(|point| point.base_offset <= offset);
@@ -120,7 +116,6 @@ impl<D: Disk> SortedFile<D> {
     }
 
     /// The rows of a partition with records in this range of offsets, in order. Verifies the CRC of each row.
-    #[must_use]
     pub fn range(&self, topic: TopicId, partition: u16, offsets: Range<u64>) -> Rows<D> {
         let range = self.partitions().get(&(topic, partition));
         let range = match (range, self.find(topic, partition, offsets.start)) {
@@ -131,7 +126,6 @@ impl<D: Disk> SortedFile<D> {
     }
 
     /// All rows in order.
-    #[must_use]
     pub fn rows(&self) -> Rows<D> {
         self.rows_within(HEADER_BYTES..self.shared.rows_end)
     }

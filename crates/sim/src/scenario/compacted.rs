@@ -31,7 +31,6 @@ const ERASURE_INTERVAL_MS: u64 = 6_000;
 ///
 /// # Panics
 /// If an invariant is violated. The message contains its name.
-#[must_use]
 pub fn run_compacted(scenario: &Scenario) -> CompactionReport {
     let mut run = CompactedRun::new(scenario);
     run.chaos(scenario);

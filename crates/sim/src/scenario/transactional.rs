@@ -34,7 +34,6 @@ const TIMEOUT_MS: u32 = 1_500;
 ///
 /// # Panics
 /// If an invariant is violated. The message contains its name.
-#[must_use]
 pub fn run_transactional(scenario: &Scenario) -> TransactionReport {
     let mut run = TransactionalRun::new(scenario);
     run.chaos(scenario);

@@ -1,10 +1,11 @@
 //! A subscription that runs during the whole demo.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hcube_client::{Client, Error, Message, Transport};
 use hcube_core::topic::Name;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 /// Interval for polling the number of received messages.
@@ -25,7 +26,7 @@ impl LiveSubscriber {
         let messages = Arc::clone(&received);
         let task = tokio::spawn(async move {
             while let Some(message) = consumer.next().await? {
-                messages.lock().unwrap_or_else(PoisonError::into_inner).push(message);
+                messages.lock().push(message);
             }
             Ok(())
         });
@@ -34,7 +35,7 @@ impl LiveSubscriber {
 
     /// Number of messages received so far.
     pub fn count(&self) -> usize {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.received.lock().len()
     }
 
     /// Ends the subscription after `count` messages or the timeout. Returns the messages, and the error if the
@@ -46,7 +47,7 @@ impl LiveSubscriber {
         }
         let error =
             if self.task.is_finished() { (&mut self.task).await.ok().and_then(Result::err) } else { None };
-        (std::mem::take(&mut *self.received.lock().unwrap_or_else(PoisonError::into_inner)), error)
+        (std::mem::take(&mut *self.received.lock()), error)
     }
 }
 

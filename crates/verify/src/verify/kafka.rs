@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use hcube_core::topic::Name;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::sync::watch;
@@ -167,7 +168,7 @@ impl KafkaReader {
             let mut lines = BufReader::new(output).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 let Some((partition, record)) = received(&line) else { continue };
-                let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut log = log.lock();
                 log.records.entry(PartitionKey { topic, partition }).or_default().push(record);
             }
         });

@@ -1,6 +1,6 @@
 //! The workload on a compacted topic: it sets, deletes and reads a few keys, and compares the table of every replica at the end.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::Code;
@@ -10,6 +10,7 @@ use hcube_client::{Client, Error, Record};
 use hcube_core::feature;
 use hcube_core::meta::settings::{CLEANUP_POLICY, LAG_MAX, TOMBSTONE_RETENTION};
 use hcube_core::topic::Name;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -185,7 +186,7 @@ async fn read_tables(
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     async fn keep_writing(self: Arc<Self>, client: Client, stop: watch::Receiver<bool>) {

@@ -1,8 +1,9 @@
 //! What the producers of a run have published, and the settings that they share.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::history::{AckedRecord, PlainAcks};
 use super::outage::Acks;
@@ -50,7 +51,7 @@ impl LoadState {
     }
 
     pub fn published(&self) -> MutexGuard<'_, LoadResult> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+        self.published.lock()
     }
 
     pub fn now_ms(&self) -> u64 {

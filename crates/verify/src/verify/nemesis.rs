@@ -1,7 +1,6 @@
 //! Injects faults into a local hypercube, and records them.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex as Lock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -9,6 +8,7 @@ use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
 use hcube_core::ids::Vertex;
 use hcube_local::fleet::{Fleet, RESIZE_INTERVAL, StepOutcome};
+use parking_lot::Mutex as Lock;
 use rustix::process::Signal;
 use tokio::sync::Mutex;
 
@@ -61,7 +61,7 @@ impl<'o> Nemesis<'o> {
 
     /// All faults so far, by start time.
     pub fn fault_records(&self) -> Vec<FaultRecord> {
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut records = self.records.lock().clone();
         records.sort_by_key(|record| record.from_ms);
         records
     }
@@ -69,12 +69,12 @@ impl<'o> Nemesis<'o> {
     /// Records and prints an unexpected event, which fails the run.
     pub fn report_problem(&self, problem: String) {
         self.output.info(format_args!("[{:6.1} s] ERROR: {problem}", seconds(self.now_ms())));
-        self.problems.lock().unwrap_or_else(PoisonError::into_inner).push(problem);
+        self.problems.lock().push(problem);
     }
 
     /// All unexpected events.
     pub fn problems(&self) -> Vec<String> {
-        self.problems.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.problems.lock().clone()
     }
 
     /// Number of connections that the proxies could not identify.
@@ -342,7 +342,7 @@ impl<'o> Nemesis<'o> {
 
     fn record(&self, description: String, from_ms: u64) {
         let until_ms = self.now_ms();
-        let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.records.lock();
         records.push(FaultRecord { description, from_ms, until_ms });
     }
 }

@@ -1,12 +1,13 @@
 //! Readers during a run: subscriptions that start before the first publish, and reads at random positions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hcube_api::messages::{PullQuery, Start};
 use hcube_client::{Client, Consumer, Error, Message, Transport};
 use hcube_core::topic::Name;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
 use super::history::{PartitionKey, ReadRecord, RecordId, SubscriptionLog};
@@ -180,5 +181,5 @@ impl Drop for ReadSampler {
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hcube_tls::Authority;
 use hcube_tls::rustls::ServerConfig;
@@ -13,6 +13,7 @@ use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -72,12 +73,12 @@ impl KeyServer {
 
     /// Replaces a response.
     pub fn respond(&self, path: &str, status: u16, body: impl Into<String>) {
-        self.state.lock().unwrap().responses.insert(path.into(), (status, body.into()));
+        self.state.lock().responses.insert(path.into(), (status, body.into()));
     }
 
     /// Returns the paths of the requests since the last call.
     pub fn take_requests(&self) -> Vec<String> {
-        std::mem::take(&mut self.state.lock().unwrap().requests)
+        std::mem::take(&mut self.state.lock().requests)
     }
 
     /// The setting of a peer for which this is the API server. Writes its credentials.
@@ -95,7 +96,7 @@ async fn serve(listener: TcpListener, acceptor: TlsAcceptor, state: Arc<Mutex<Se
         connections.spawn(async move {
             let Ok(stream) = acceptor.accept(stream).await else { return };
             let service = service_fn(move |request| {
-                let response = respond(&request, &mut state.lock().unwrap());
+                let response = respond(&request, &mut state.lock());
                 async { Ok::<_, Infallible>(response) }
             });
             // Clients close connections at any time.

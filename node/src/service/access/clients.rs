@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::peer::ConnectedClient;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::caller::Caller;
@@ -73,7 +74,7 @@ impl ClientRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, OpenConnection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -52,7 +52,6 @@ impl std::fmt::Display for SharedHost {
 
 impl SharedHost {
     /// The host name or IP address.
-    #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }

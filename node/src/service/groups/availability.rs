@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use hcube_api::{Code, Problem};
 use hcube_broker::request::Take;
 use hcube_core::ids::ConsumerGroupId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -80,7 +81,7 @@ impl std::fmt::Debug for Availability {
 impl GroupRegistry {
     pub(super) fn group(&self, client: &GroupClient) -> Arc<Availability> {
         let now = Instant::now();
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.lock();
         let partitions = client.topic.partitions;
         if let Some((group, used)) = groups.get_mut(&client.group.id) {
             *used = now;
@@ -99,7 +100,7 @@ impl GroupRegistry {
 
 impl Availability {
     fn lock(&self) -> MutexGuard<'_, Partitions> {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitions.lock()
     }
 
     /// `same` if it has messages, otherwise the next partition with messages, in turn.

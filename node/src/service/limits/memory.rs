@@ -5,11 +5,12 @@
 //! reading a byte now and then, and fast transfers are hardly ever evicted.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hcube_api::{Code, Problem};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::service::access::connection::ConnectionState;
@@ -121,7 +122,7 @@ impl MemoryBudget {
     }
 
     fn lock(&self) -> MutexGuard<'_, BudgetState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -244,7 +245,6 @@ impl Reservation {
     }
 
     /// Makes the reservation evictable, because from now on its duration depends on the client.
-    #[must_use]
     pub fn waiting_for_client(mut self) -> Self {
         let mut state = self.budget.lock();
         let id = state.next_id;
@@ -258,7 +258,6 @@ impl Reservation {
     }
 
     /// Makes the reservation permanent again after the client has sent its whole body.
-    #[must_use]
     pub fn received(mut self) -> Self {
         let evicted = |id| self.budget.lock().transfers.remove(&id).is_none();
         if self.transfer.is_some_and(evicted) {

@@ -1,10 +1,11 @@
 //! Limits on the requests and the published bytes per second of each tenant at this peer.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::{Code, Problem};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::service::broker::BrokerClient;
@@ -108,8 +109,8 @@ impl<'r> Throttle<'r> {
         quota.publish_bytes_per_second.map_or(Duration::ZERO, take)
     }
 
-    fn paid_at(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.paid_at.lock().unwrap_or_else(PoisonError::into_inner)
+    fn paid_at(&self) -> parking_lot::MutexGuard<'_, Option<Instant>> {
+        self.paid_at.lock()
     }
 }
 
@@ -128,7 +129,7 @@ impl TokenBuckets {
     /// Takes tokens, even if there are too few. Returns the time until the tenant may take more.
     fn take(&self, tenant: &Arc<str>, amount: usize, rate: u64) -> Duration {
         let now = Instant::now();
-        let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.0.lock();
         if !buckets.contains_key(tenant) {
             buckets.retain(|_, bucket| bucket.full_at > now);
         }
@@ -173,7 +174,7 @@ mod tests {
         assert_eq!(admitted, 50);
         tokio::time::advance(Duration::from_secs(60)).await;
         admit(&buckets, "other", 1, 10).unwrap();
-        assert_eq!(buckets.0.lock().unwrap().len(), 1, "full buckets are removed");
+        assert_eq!(buckets.0.lock().len(), 1, "full buckets are removed");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,9 @@
 //! Counts the parts of a response while they are collected. Once it is encoded, its bytes count instead.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use hcube_api::{Code, Problem};
+use parking_lot::Mutex;
 
 use super::memory::{MemoryBudget, Reservation};
 use crate::service::error::RETRY_AFTER_MS;
@@ -55,7 +56,7 @@ impl ResponseMemory {
     /// `limit-reached` if the response would never fit, `too-many-requests` if it does not now.
     pub fn add(&self, bytes: usize) -> Result<(), Problem> {
         let Some(state) = self.0.upgrade() else { return Ok(()) };
-        let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = state.lock();
         if state.refusal.is_none() {
             state.refusal = state.add(bytes).err();
         }

@@ -5,13 +5,14 @@
 //! up, or that falls behind, reads the records itself until it reaches the feed.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_core::ids::{NodeId, TopicId};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -158,7 +159,7 @@ impl Feeds {
         from: u64,
         spawn: impl FnOnce(Weak<Feed>) -> AbortHandle,
     ) -> JoinedFeed {
-        let mut feeds = self.by_source.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut feeds = self.by_source.lock();
         if let Some(feed) = feeds.get(&source).and_then(Weak::upgrade) {
             let tail = feed.tail();
             // A closed feed is replaced below.
@@ -227,8 +228,8 @@ impl Feed {
         tail.send(Err(Arc::new(problem)));
     }
 
-    fn tail(&self) -> std::sync::MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tail(&self) -> parking_lot::MutexGuard<'_, Tail> {
+        self.tail.lock()
     }
 }
 
@@ -297,7 +298,7 @@ mod tests {
         assert!(!join(&feeds, 7).unwrap().2, "a later offset joins the same feed");
         drop(first);
         assert!(join(&feeds, 7).unwrap().2);
-        assert_eq!(feeds.by_source.lock().unwrap().len(), 1);
+        assert_eq!(feeds.by_source.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

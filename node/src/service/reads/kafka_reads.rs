@@ -3,7 +3,7 @@
 //! While a consumer that is behind decodes a response, its next one is read ahead.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
@@ -11,6 +11,7 @@ use hcube_api::Problem;
 use hcube_broker::ReadBounds;
 use hcube_broker::transaction::Isolation;
 use hcube_core::ids::TopicId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
@@ -168,7 +169,7 @@ impl KafkaReads {
     }
 
     fn pending(&self) -> MutexGuard<'_, BTreeMap<SourceOffset, PendingRead>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

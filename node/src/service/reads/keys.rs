@@ -13,7 +13,7 @@ mod watched;
 mod withheld;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::keys::{KeyRequest, KeysPage, KeysQuery};
@@ -23,6 +23,7 @@ use hcube_broker::request::{StartPosition, ask};
 use hcube_core::ids::TopicId;
 use hcube_core::key::KeyHasher;
 use hcube_core::meta::Topic;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -178,5 +179,5 @@ impl KeyIndexes {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

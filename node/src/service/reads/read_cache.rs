@@ -1,10 +1,11 @@
 //! Caches recent reads for a second, so that subscriptions that catch up and the consumers of groups share them.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::feed::{FeedSource, SharedChunk};
@@ -109,7 +110,7 @@ impl<S: Copy + Ord + Send + 'static, C: CachedChunk> ReadCache<S, C> {
     }
 
     fn lock(&self) -> MutexGuard<'_, CachedReads<S, C>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

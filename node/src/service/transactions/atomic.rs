@@ -1,7 +1,7 @@
 //! The atomic publish: a transaction that this peer begins and ends for one request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::messages::ParsedMessage;
@@ -14,6 +14,7 @@ use hcube_core::key::Partitioner;
 use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Name;
+use parking_lot::Mutex;
 
 use crate::service::broker::BrokerClient;
 use crate::service::error::RETRY_AFTER_MS;
@@ -34,7 +35,7 @@ struct BorrowedId<'p>(&'p IdPool, usize);
 
 impl IdPool {
     fn borrow(&self) -> BorrowedId<'_> {
-        let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.0.lock();
         let free = (0..used.len()).find(|number| !used.contains(number)).unwrap_or(used.len());
         used.insert(free);
         BorrowedId(self, free)
@@ -43,7 +44,7 @@ impl IdPool {
 
 impl Drop for BorrowedId<'_> {
     fn drop(&mut self) {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+        self.0.0.lock().remove(&self.1);
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hcube_api::cut::{ConsistentCut, OpenAtCut, PartitionCut, TopicCut};
 use hcube_api::{Code, Problem};
-use hcube_broker::Answer;
 use hcube_broker::request::{Ask, ask};
 use hcube_broker::transaction::PauseTicket;
 use hcube_core::feature;

@@ -27,7 +27,6 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(256 + self.base.state.len());
         out.u8(FORMAT);
@@ -78,7 +77,6 @@ impl Invitation {
     }
 
     /// The initial log content of the new member.
-    #[must_use]
     pub fn ops(&self) -> Vec<Op> {
         let (shard, replica, base) = (ShardId::META, self.replica, self.base.clone());
         // The replica is new, so it has not voted yet.

@@ -205,13 +205,11 @@ impl FromAnswer for Answer {
 
 impl Answer {
     /// The ends of a partition that has had a transaction.
-    #[must_use]
     pub fn ends(&self) -> Option<IsolatedEnds> {
         if let Self::Pulled { ends, .. } = self { *ends } else { None }
     }
 
     /// Approximate size of the records in bytes, to allocate a buffer.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
             Self::Pulled { batches, .. } | Self::CompactedRecords { batches, .. } => {

@@ -110,7 +110,6 @@ pub enum Error {
 
 impl Error {
     /// Whether the same request may succeed later.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(
             self,

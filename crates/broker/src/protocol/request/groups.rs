@@ -22,13 +22,11 @@ pub struct Consume {
 
 impl Consume {
     /// Whether the request may need an entry in the slot's log.
-    #[must_use]
     pub fn adds_changes(&self) -> bool {
         !self.changes.is_empty() || self.take.is_some_and(|take| take.max_records > 0)
     }
 
     /// Whether the request waits until there are records.
-    #[must_use]
     pub fn waits(&self) -> bool {
         self.changes.is_empty() && self.take.is_some_and(|take| take.wait_ms > 0)
     }

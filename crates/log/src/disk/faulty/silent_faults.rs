@@ -33,7 +33,6 @@ impl FaultyDisk {
     }
 
     /// The paths of all files with the end of their last nonzero byte, sorted by path.
-    #[must_use]
     pub fn content(&self) -> Vec<(String, u64)> {
         let state = self.lock();
         state.files.iter().map(|(path, inode)| (path.clone(), lock(inode).content_end() as u64)).collect()

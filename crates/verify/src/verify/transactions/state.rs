@@ -1,10 +1,10 @@
 //! What the writers of transactions share.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hcube_client::Record;
 use hcube_core::topic::Name;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::TransactionsReport;
 use super::history::TransactionHistory;
@@ -35,7 +35,7 @@ impl WriterState {
     }
 
     pub fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 
     pub fn stop(&self) {

@@ -1,13 +1,13 @@
 //! The last record of each key of a partition, as far as its log was read.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hcube_api::Problem;
 use hcube_api::keys::INDEXING;
 use hcube_core::ids::TopicId;
 use hcube_core::key::{KeyDigest, KeyHasher};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::table::{LastRecord, LastRecords};
@@ -68,7 +68,7 @@ impl KeyIndex {
     }
 
     fn state(&self) -> Result<MutexGuard<'_, IndexState>, Problem> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         if state.is_evicted {
             Err(indexing("other reads by key needed the memory of this one"))
         } else {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -11,6 +11,7 @@ use hcube_api::messages::Message;
 use hcube_api::{Code, Problem};
 use hcube_broker::request::StartPosition;
 use hcube_core::key::{KeyDigest, KeyHasher};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::cache::{IndexCache, IndexShortage};
