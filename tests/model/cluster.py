@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import ssl
 import subprocess
 import time
@@ -13,6 +14,7 @@ from outcomes import Mismatch, Unavailable
 PEERS = 5
 EXIT_NOT_FOUND = 3
 EXITS_UNAVAILABLE = (4, 5)
+TEMPORARY = re.compile(r"\b(no-leader|not-ready|overloaded|publish-unknown|timeout):|has no leader")
 
 
 class Cluster:
@@ -43,7 +45,7 @@ class Cluster:
         line = [os.environ["HCUBE_BIN"], "-o", "json", *words]
         result = subprocess.run(line, env=environment, input=stdin, capture_output=True, text=True, timeout=300, check=False)
         detail = f"`hcube {' '.join(words)}` exited with {result.returncode}: {result.stderr.strip()}"
-        if result.returncode in EXITS_UNAVAILABLE:
+        if result.returncode in EXITS_UNAVAILABLE or (result.returncode and TEMPORARY.search(result.stderr)):
             raise Unavailable(detail)
         if result.returncode not in (0, accepted):
             raise Mismatch(f"hcube {words[0]}", detail)

@@ -13,7 +13,7 @@ from model import Record
 from outcomes import Mismatch, Unavailable
 
 NULL_HEADER = "hcube-null-value"
-PADDING = "." * 100_000
+PADDING = "." * 900_000
 
 
 def padded(value: str) -> str:

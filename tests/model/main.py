@@ -46,6 +46,8 @@ def parse_options() -> argparse.Namespace:
     add("--steps", type=int, default=40, help="length of a random sequence (%(default)s)")
     add("--views", type=some_of(VIEWS), default=list(VIEWS), help=f"compare only some of {', '.join(VIEWS)}")
     add("--without", type=some_of(OPERATIONS), default=[], help=f"leave out some of {', '.join(OPERATIONS)}")
+    arguments = {f"{key}={value}" for it in OPERATIONS.values() for key, values in it.choices.items() for value in values}
+    add("--always", type=some_of(sorted(arguments)), default=[], help="arguments that are not random, such as via=kafka,size=large")
     add("--parallel", type=int, default=32, help="sequences at a time (%(default)s)")
     add("--patience", type=float, default=30, metavar="SECONDS", help="how long a view may differ (%(default)s)")
     add("--shrink", type=float, default=300, metavar="SECONDS", help="time to shrink each kind of failure (%(default)s)")
@@ -64,7 +66,7 @@ def sequences(options: argparse.Namespace) -> Iterator[tuple[str, Iterable[Step]
     for seed in options.seeds or range(sys.maxsize if options.minutes else 0):
         if time.monotonic() > deadline:
             return
-        yield f"seed {seed}", generate(seed, options.without)
+        yield f"seed {seed}", generate(seed, options.without, options.always)
 
 
 def show(name: str, run: Run) -> None:

@@ -68,13 +68,14 @@ def parse(text: str) -> dict[str, list[Step]]:
     return sequences
 
 
-def generate(seed: int, without: Sequence[str]) -> Iterator[Step]:
+def generate(seed: int, without: Sequence[str], always: Sequence[str]) -> Iterator[Step]:
     """Each seed omits some operations and prefers others, so that rare combinations occur."""
     rng = random.Random(seed)
 
     def draw(name: str, **fixed: Argument) -> Step:
         choices = OPERATIONS[name].choices
-        drawn = {key: rng.choice(values) for key, values in choices.items()} | fixed
+        drawn = {key: rng.choice(values) for key, values in choices.items()}
+        drawn |= {key: value for key, values in choices.items() for value in values if f"{key}={value}" in always} | fixed
         return Step(name, {key: value for key, value in drawn.items() if value != choices[key][0]})
 
     names = sorted(OPERATIONS.keys() - without)
