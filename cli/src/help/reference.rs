@@ -36,7 +36,7 @@ fn references_of_the_book_are_current() {
         let is_current = std::fs::read_to_string(&path).is_ok_and(|committed| committed == page);
         assert!(
             is_current,
-            "docs/reference/{name}.md differs; to update it: HCUBE_BLESS=1 cargo test -p hcube-cli reference"
+            "docs/reference/{name}.md differs; to update it: HCUBE_BLESS=1 tests/run --stage unit -- reference"
         );
     }
 }

@@ -444,7 +444,11 @@ impl ReadResult<'_> {
         self.bytes = bytes;
         if base_offset < self.plan.log_start {
             let from = self.plan.from.max(self.plan.log_start);
-            let part = part_from(&parsed, base_offset, from)?;
+            let mut part = part_from(&parsed, base_offset, from)?;
+            if self.plan.filter.end.is_some() {
+                // Readers recognize the batches of open transactions by their producers.
+                part = part.of_producer(parsed.producer().id);
+            }
             self.batches.push(StoredBatch { base_offset: from, timestamp_ms, batch: part.bytes().clone() });
             if from + u64::from(part.records_count()) < end {
                 return Ok(false);

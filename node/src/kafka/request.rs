@@ -338,7 +338,7 @@ brokers and controllers.
         }
         assert!(
             std::fs::read_to_string(path).is_ok_and(|committed| committed == page),
-            "docs/reference/kafka.md differs; to update it: HCUBE_BLESS=1 cargo test -p hcube-node --lib reference"
+            "docs/reference/kafka.md differs; to update it: HCUBE_BLESS=1 tests/run --stage unit -- reference"
         );
     }
 

@@ -272,7 +272,7 @@ mod tests {
         if std::env::var_os("HCUBE_BLESS").is_some() {
             return update(Path::new("../.."), &Results::default()).unwrap();
         }
-        let how = "to update it: HCUBE_BLESS=1 cargo test -p hcube-compare pages";
+        let how = "to update it: HCUBE_BLESS=1 tests/run --stage unit -- pages";
         assert!(benchmarks(&page, &Results::default()).unwrap() == page, "{BENCHMARKS} differs; {how}");
         let start = committed(README);
         assert!(readme(&start, &page).unwrap() == start, "{README} differs; {how}");

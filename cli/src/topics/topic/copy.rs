@@ -26,7 +26,9 @@ use crate::topics::transfer::{compaction, new_topic};
 pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
     let CopyArgs { topic: from, to, append, no_groups } = args;
     anyhow::ensure!(from != to, "the two topics must be different");
-    let client = connection.client()?;
+    // A hypercube that cannot be reached is reported soon.
+    connection.client()?.describe_topic(from).await?;
+    let client = connection.patient_client()?;
     let source = SourceTopic::take_all(&client, std::slice::from_ref(from), |_| true).await?.remove(0);
     if source.has_open_transactions() {
         output.info(format_args!(
@@ -34,7 +36,6 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
         ));
     }
     // The target is only created if the source can be read.
-    let client = connection.patient_client()?;
     let mut reader = source.reader(&client);
     let SourceTopic { details: source, mut groups, mut kafka_groups, .. } = source;
     if *no_groups {

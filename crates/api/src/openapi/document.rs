@@ -253,7 +253,7 @@ mod tests {
         assert!(publish["requestBody"]["content"][crate::media::OCTET_STREAM].is_object(), "{publish}");
     }
 
-    /// `HCUBE_BLESS=1 cargo test -p hcube-api` writes the file.
+    /// `HCUBE_BLESS=1 tests/run --stage unit -- openapi` writes the file.
     #[test]
     fn the_committed_document_is_current() {
         let path = "../../docs/openapi.json";
@@ -264,7 +264,7 @@ mod tests {
         let is_current = std::fs::read_to_string(path).is_ok_and(|committed| committed == current);
         assert!(
             is_current,
-            "docs/openapi.json differs; to update it: HCUBE_BLESS=1 cargo test -p hcube-api openapi"
+            "docs/openapi.json differs; to update it: HCUBE_BLESS=1 tests/run --stage unit -- openapi"
         );
     }
 
