@@ -36,12 +36,13 @@ pub use membership::force_recovery::recovered_in_epoch;
 pub use merge::MergePolicy;
 pub use peer::Peer;
 pub use peer::status::Status;
+pub use protocol::watch::{
+    LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
+};
 pub use protocol::{command, compaction, coordinator, frame, held, merge, recovery, request, transaction};
 pub use publish::open_batches;
 pub use queues::holes;
 pub use reads::lists;
-pub use reads::probe::{LocalRecords, ProbeMode, ReadBounds};
-pub use reads::watch::{WatchRequest, WatchedPartition, WatchedTopic};
 pub use request::{Answer, Error, Reply, Request};
 pub use transactions::participation::OldestTransaction;
 

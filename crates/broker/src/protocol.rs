@@ -9,3 +9,4 @@ pub mod merge;
 pub mod recovery;
 pub mod request;
 pub mod transaction;
+pub(crate) mod watch;

@@ -3,7 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod describe;
 pub mod lists;
-pub(crate) mod probe;
+mod probe;
 mod rules;
 pub(crate) mod watch;
 

@@ -3,62 +3,11 @@
 use hcube_core::ids::ShardId;
 use hcube_core::topic::slot_of;
 
-use super::rules::{ReadTerms, ReadVerdict, decide, is_compacted};
+use super::rules::{ReadDecision, ReadTerms, decide, is_compacted};
 use crate::kernel::context::Context;
 use crate::request::{StartPosition, TopicRef};
 use crate::slot::PartitionState;
-use crate::transaction::{IsolatedEnds, Isolation};
-
-/// The offsets of a partition for one reader. None of them ever decreases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ReadBounds {
-    /// The first offset that is not deleted.
-    pub log_start: u64,
-    /// Where the partition ends for the isolation of the reader.
-    pub end: u64,
-    /// Where it ends for Kafka's `read_committed`.
-    pub committed: u64,
-    /// Where it ends for Kafka's `read_uncommitted`.
-    pub uncommitted: u64,
-}
-
-impl ReadBounds {
-    /// `ends` is `None` if the partition has never had a transaction.
-    pub fn new(log_start: u64, end: u64, ends: Option<IsolatedEnds>) -> Self {
-        let IsolatedEnds { committed, uncommitted } =
-            ends.unwrap_or(IsolatedEnds { committed: end, uncommitted: end });
-        Self { log_start, end, committed, uncommitted }
-    }
-
-    /// The later one of two states of a partition.
-    pub fn later(self, other: Self) -> Self {
-        Self {
-            log_start: self.log_start.max(other.log_start),
-            end: self.end.max(other.end),
-            committed: self.committed.max(other.committed),
-            uncommitted: self.uncommitted.max(other.uncommitted),
-        }
-    }
-}
-
-/// What the probes of one reader have in common.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProbeMode {
-    pub isolation: Isolation,
-    /// Whether the end of a follower counts, as for a long poll. The leader may have more records.
-    pub may_lag: bool,
-}
-
-/// What a watch has found in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LocalRecords {
-    /// There are records at the offset. Those of a compacted partition can change.
-    Available { bounds: ReadBounds, is_compacted: bool },
-    /// There are none yet.
-    AtEnd(ReadBounds),
-    /// Only a pull can tell, with an error or with the response of another replica.
-    Unknown,
-}
+use crate::{LocalRecords, ProbeMode, ReadBounds};
 
 /// Looks for records from an offset on. Fails with the shard whose leadership must be confirmed first.
 pub(super) fn probe(
@@ -88,11 +37,11 @@ pub(super) fn probe(
     };
     let bounds = ReadBounds::new(state.log_start(), state.end_for(isolation), state.isolated_ends());
     Ok(match decide(cx, shard, state, terms) {
-        ReadVerdict::Records(first) if first == from => {
+        ReadDecision::Records(first) if first == from => {
             LocalRecords::Available { bounds, is_compacted: is_compacted(cx, topic.id, state) }
         }
-        ReadVerdict::AtEnd(end) if end == from => LocalRecords::AtEnd(bounds),
-        ReadVerdict::Unconfirmed => return Err(shard),
+        ReadDecision::AtEnd(end) if end == from => LocalRecords::AtEnd(bounds),
+        ReadDecision::Unconfirmed => return Err(shard),
         _ => LocalRecords::Unknown,
     })
 }

@@ -49,7 +49,7 @@ pub(super) struct ReadTerms {
 
 /// What the local replica may tell a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReadVerdict {
+pub(super) enum ReadDecision {
     /// There are records from this offset on.
     Records(u64),
     /// There are none yet.
@@ -100,15 +100,15 @@ pub(crate) fn pull_step(
         asked_ms: cx.env.now.mono_ms,
     };
     match decide(cx, shard, state, terms) {
-        ReadVerdict::Records(from) => read_step(cx, shard, pull, from),
-        ReadVerdict::AtEnd(from) => Ok(no_records(cx, shard, pull, from)),
-        ReadVerdict::Ahead(from) => Ok(PullStep::Poll { from }),
-        ReadVerdict::OutOfRange(wanted) => {
+        ReadDecision::Records(from) => read_step(cx, shard, pull, from),
+        ReadDecision::AtEnd(from) => Ok(no_records(cx, shard, pull, from)),
+        ReadDecision::Ahead(from) => Ok(PullStep::Poll { from }),
+        ReadDecision::OutOfRange(wanted) => {
             let high_watermark = state.end_for(pull.isolation);
             Err(Error::OutOfRange { wanted, log_start: state.log_start(), high_watermark }.into())
         }
-        ReadVerdict::RedirectToLeader => Ok(PullStep::RedirectToLeader),
-        ReadVerdict::Confirm | ReadVerdict::Unconfirmed => Ok(PullStep::Confirm),
+        ReadDecision::RedirectToLeader => Ok(PullStep::RedirectToLeader),
+        ReadDecision::Confirm | ReadDecision::Unconfirmed => Ok(PullStep::Confirm),
     }
 }
 
@@ -118,8 +118,8 @@ pub(super) fn decide(
     shard: ShardId,
     state: &PartitionState,
     terms: ReadTerms,
-) -> ReadVerdict {
-    use ReadVerdict::{Ahead, AtEnd, Confirm, OutOfRange, Records, RedirectToLeader, Unconfirmed};
+) -> ReadDecision {
+    use ReadDecision::{Ahead, AtEnd, Confirm, OutOfRange, Records, RedirectToLeader, Unconfirmed};
     let start = state.log_start();
     let end = state.end_for(terms.isolation);
     let leads = cx.replicas.is_ready_leader(shard);

@@ -4,42 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{ShardId, TopicId};
 
-use super::probe::{LocalRecords, ProbeMode, probe};
+use super::probe::probe;
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Pull, StartPosition, TopicRef};
+use crate::protocol::watch::{LocalRecords, WatchRequest, WatchedPartition, WatchedTopic};
+use crate::request::{Pull, StartPosition};
 use crate::transaction::Isolation;
 use crate::{Action, Request, RequestId};
 
 /// How long watches wait for the confirmation of a leadership.
 const CONFIRMATION_TIMEOUT_MS: u64 = 1_000;
-
-/// What to watch.
-#[derive(Debug)]
-pub struct WatchRequest {
-    /// Each topic at most once.
-    pub topics: Vec<WatchedTopic>,
-    pub mode: ProbeMode,
-    /// Whether to wait while all partitions are at their end.
-    pub waits: bool,
-}
-
-#[derive(Debug)]
-pub struct WatchedTopic {
-    pub topic: TopicRef,
-    /// Each partition at most once.
-    pub partitions: Vec<WatchedPartition>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub struct WatchedPartition {
-    pub partition: u16,
-    pub from: u64,
-    /// Whether the reader waits for it at another peer too. [`LocalRecords::Unknown`] then does not end the wait.
-    pub is_polled: bool,
-}
 
 impl WatchedPartition {
     fn is_idle(self, found: LocalRecords) -> bool {
