@@ -10,7 +10,7 @@ use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::protocol::watch::{LocalRecords, WatchRequest, WatchedPartition, WatchedTopic};
-use crate::request::{Pull, StartPosition};
+use crate::request::{Pull, StartPosition, TopicRef};
 use crate::transaction::Isolation;
 use crate::{Action, Request, RequestId};
 

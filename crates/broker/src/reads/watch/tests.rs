@@ -6,7 +6,6 @@ use hcube_core::meta::settings::COMPACTED;
 use super::*;
 use crate::ProbeMode;
 use crate::peer::tests::{TestCluster, batch, publish};
-use crate::request::TopicRef;
 use crate::{Answer, Event, ReadBounds};
 
 use LocalRecords::{AtEnd, Available, Unknown};
