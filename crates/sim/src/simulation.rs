@@ -96,6 +96,8 @@ pub(crate) struct Simulation {
     /// Pairs of machines that were ever linked.
     ever_linked: BTreeSet<(usize, usize)>,
     pub replies: BTreeMap<RequestId, Reply>,
+    /// Whether pinned segments count as well used. With the small batches of a simulation, they hardly ever are.
+    pub keeps_pinned_segments: bool,
     /// The responses to watches.
     pub watched: Vec<(RequestId, Vec<LocalRecords>)>,
     /// How often each machine sent each batch to each node.
@@ -127,6 +129,7 @@ impl Simulation {
             no_losses_before_us: 0,
             ever_linked: BTreeSet::new(),
             replies: BTreeMap::new(),
+            keeps_pinned_segments: false,
             watched: Vec::new(),
             #[cfg(test)]
             sent_batches: BTreeMap::new(),

@@ -55,6 +55,7 @@ impl CompactedRun {
             config.retention_ticks = 3;
             config.erasure_interval_ms = ERASURE_INTERVAL_MS;
         });
+        sim.keeps_pinned_segments = scenario.seed % 3 == 1;
         let lag_ms = pick(&mut sim.streams.shape, &["100", "1000", "4000"]).unwrap_or_default();
         let tombstone_ms = TOMBSTONE_MS.to_string();
         let annotations = [

@@ -149,7 +149,7 @@ impl Simulation {
         let event = execute(&process.storage, &self.machines[at].disk, job, &mut self.counters);
         let underused = process.storage.take_underused_segment().ok().flatten();
         self.handle_event(at, event);
-        if let Some(file) = underused {
+        if let Some(file) = underused.filter(|_| !self.keeps_pinned_segments) {
             self.counters.underused_segments += 1;
             self.handle_event(at, Event::UnderusedSegment(file));
         }
