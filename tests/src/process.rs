@@ -23,7 +23,7 @@ impl PeerPid {
     /// Whether the process still runs. Zombies do not count.
     #[must_use]
     pub fn runs(&self) -> bool {
-        stat(self.pid).is_some_and(|(state, ticks)| state != 'Z' && ticks == self.start_ticks)
+        stat(self.pid).is_some_and(|(has_ended, ticks)| !has_ended && ticks == self.start_ticks)
     }
 
     /// Sends a signal. Returns false if the process has ended.
@@ -36,12 +36,14 @@ impl PeerPid {
     }
 }
 
-/// State and start time of a process, fields 3 and 22 of `/proc/PID/stat` (proc(5)).
-fn stat(pid: u32) -> Option<(char, u64)> {
+/// Whether a process has ended, and its start time: fields 3, 20 and 22 of `/proc/PID/stat` (proc(5)).
+fn stat(pid: u32) -> Option<(bool, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, after_name) = text.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split(' ').collect();
-    Some((fields.first()?.chars().next()?, fields.get(19)?.parse().ok()?))
+    // The state is that of the first thread. The ports stay open until the last one has ended.
+    let has_ended = *fields.first()? == "Z" && matches!(*fields.get(17)?, "0" | "1");
+    Some((has_ended, fields.get(19)?.parse().ok()?))
 }
 
 #[cfg(test)]

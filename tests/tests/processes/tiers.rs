@@ -93,7 +93,7 @@ fn each_pattern_and_module_of_the_parts_exists() {
     let unknown = Machine::new().ok(r#"
         cd "$ROOT"; set -f; files=$(git ls-files --cached --others --exclude-standard)
         grep -v '^#' tests/parts.txt | while read stage part turn patterns; do
-            [[ $part != *::* ]] || grep -q "^fn ${part#*::}" "tests/tests/$stage/${part%::*}.rs" || echo "$part"
+            [[ $part != *::* ]] || grep -qE "^(fn|mod) ${part#*::}" "tests/tests/$stage/${part%::*}.rs" || echo "$part"
             for pattern in $patterns; do
                 for file in $files; do [[ $file != $pattern ]] || continue 2; done
                 echo "$pattern"
