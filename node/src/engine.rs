@@ -216,6 +216,8 @@ impl Drop for Engine {
     /// Simulates a crash: queued writes are dropped.
     fn drop(&mut self) {
         if !self.threads.is_empty() {
+            // glibc can crash if a thread ends while it is detached.
+            self.threads.clear();
             self.abandon();
             self.throttle.shut_down();
             self.inputs.send(CoreInput::Stop);
