@@ -16,12 +16,12 @@ DIRECTIONS = ("ab", "ab", "ba")
 
 
 def histories(written: Iterable[Record]) -> dict[str | None, list[str | None]]:
-    """The values of each key in order. Messages without a key have no order."""
+    """The values of each key, with the latest one last. Between partitions, a copy keeps no order of the replaced ones."""
     values: dict[str | None, list[str | None]] = {}
     for record in written:
         values.setdefault(record.key, []).append(record.value)
     values.get(None, []).sort(key=str)
-    return values
+    return {key: sorted(all_values[:-1], key=str) + all_values[-1:] for key, all_values in values.items()}
 
 
 @operation(1.2, topics=DIRECTIONS)

@@ -39,7 +39,7 @@ pub enum TopicCommand {
         topic: Name,
         /// Delete only the messages before this position: -100 (keep the last hundred), 10m (keep the last ten minutes),
         /// yesterday, 2026-12-17 13:00 (local time), 2026-12-17T13:00:00Z, an offset (with --partition), or a cursor
-        /// [default: all messages, except those that wait behind an open transaction]
+        /// [default: all messages, also those in and behind an open transaction]
         #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = parse_before)]
         before: Option<Position>,
         /// Partition [default: all]

@@ -15,6 +15,7 @@ use hcube_core::limits::MESSAGE_BYTES_MAX;
 use serde_json::json;
 
 use crate::args::keys::{GetArgs, SetArgs, UnsetArgs};
+use crate::topics::transaction::report_waiting;
 
 /// Runs `hcube get`.
 pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
@@ -51,6 +52,7 @@ pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> any
             page.messages.iter().try_for_each(|message| printer.print(message))?;
             query.from = page.next;
             if query.from.is_none() {
+                report_waiting(client, [&topic], output).await;
                 return Ok(());
             }
         },
@@ -66,7 +68,10 @@ async fn follow(client: &Client, query: KeysQuery, printer: &KeyPrinter<'_>) -> 
                 output.flush()?;
                 continue;
             }
-            WatchEvent::CaughtUp => ("caught-up", "caught up; waiting for changes"),
+            WatchEvent::CaughtUp => {
+                report_waiting(client, [printer.topic], output).await;
+                ("caught-up", "caught up; waiting for changes")
+            }
             _ => ("reset", "deletions may have been missed; all keys follow again"),
         };
         if output.is_json() {

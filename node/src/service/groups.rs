@@ -193,7 +193,14 @@ impl GroupClient {
     /// # Errors
     /// Those of the leaders.
     pub async fn describe(&self) -> Result<(GroupDescription, Vec<Vertex>), Problem> {
-        let Positions { partitions, path } = self.positions(None).await?;
+        let mut positions = self.positions(None).await?;
+        let has_dead = positions.partitions.iter().any(|(_, position, _)| position.dead > 0);
+        let is_compacted = self.broker.handle.meta().typed_settings(self.topic.id).is_compacted;
+        // Only a read shows that a compaction has removed a dead message.
+        if has_dead && is_compacted && self.dead_messages().await.is_ok() {
+            positions = self.positions(None).await?;
+        }
+        let Positions { partitions, path } = positions;
         let mut sum = GroupPosition::default();
         partitions.iter().for_each(|(_, position, _)| sum.add(position));
         let partition = |(partition, position, _): &(u16, GroupPosition, Vec<DeadRun>)| GroupPartition {

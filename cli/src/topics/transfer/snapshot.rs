@@ -197,9 +197,11 @@ impl SnapshotReader {
             return Ok(());
         }
         let now = details(&self.client, &self.topic).await?;
-        let mut compacted =
-            now.compaction.iter().flat_map(|it| it.partitions.iter().flatten()).zip(&self.cut);
-        if compacted.any(|(now, cut)| now.compacting > cut.first_outside()) {
+        let compacted = now.compaction.iter().flat_map(|it| it.partitions.iter().flatten());
+        // A purge may have deleted the beginning of an open transaction.
+        let limits = self.cut.iter().zip(&now.topic.partitions);
+        let limits = limits.map(|(cut, stored)| cut.first_outside().max(stored.start_offset.unwrap_or(0)));
+        if compacted.zip(limits).any(|(now, limit)| now.compacting > limit) {
             return Err(Overtaken::Cut.into());
         }
         let is_passed = |at: &PartitionReader| {
