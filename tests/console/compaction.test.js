@@ -213,6 +213,8 @@ inPage("a live tail that returns after a compaction has skipped nothing", async 
   await hide(true);
   await hypercube.publish("live", many(300, (index) => ({ key: `key-${index % 2}`, value: "new" })));
   await compacted("live", 2);
+  // For a second, a peer repeats the response to the poll of the closed subscription.
+  await sleep(2000);
   await hide(false);
   await page.locator("a.row", { hasText: "0:299" }).waitFor();
   assert.deepEqual(await positions(page), ["0:299", "0:298"]);
