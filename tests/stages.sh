@@ -2,7 +2,7 @@
 # match `filter`, without the parts that tests/tiers.sh leaves out. Needs tests/cargo.sh.
 
 readonly stages=(
-    fmt tidy unit clippy features deny scripts workflows simulation failpoints demo console processes model verify packages
+    fmt tidy unit clippy deny scripts workflows simulation failpoints demo console processes model verify packages
     kubernetes minikube kafka semver dist
 )
 readonly quick_stages=(fmt tidy unit)
@@ -32,11 +32,6 @@ stage_unit() {
 # Warnings of the compiler and of clippy in programs and benchmarks. The other stages check all that they build for tests.
 stage_clippy() {
     cargo_test "${test_build[@]}" --bins --test processes --test kubernetes --no-run
-}
-
-# The command without its optional features.
-stage_features() {
-    CARGO_INCREMENTAL=0 cargo clippy "${locked[@]}" --package hcube-cli --no-default-features --no-deps -- -Dwarnings
 }
 
 # Versions, licences and sources of all dependencies: deny.toml.

@@ -15,11 +15,12 @@ use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use crate::args::access::BlockArgs;
-use crate::args::{AuthCommand, TokenCommand};
+use crate::access::args::{AuthCommand, BlockArgs, TokenCommand};
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 use crate::topics::topic::age_text;
+
+pub mod args;
 
 /// JSON output of `hcube token create`.
 #[derive(Debug, Serialize)]

@@ -1,44 +1,34 @@
-//! Command-line arguments of `hcube`.
+//! The commands of `hcube` and its global options. The arguments of a command are beside its code.
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use hcube_cli_common::output::Format;
 use hcube_core::topic::Name;
+use hcube_input::PublishArgs;
 use hcube_verify::bench::BenchArgs;
 use hcube_verify::demo::DemoArgs;
 use hcube_verify::verify::VerifyArgs;
 
-pub mod access;
-pub mod backup;
-pub mod cluster;
-pub mod config;
-pub mod console;
-pub mod groups;
-pub mod keys;
-pub mod kube;
+use crate::access::args::{AuthCommand, BlockArgs, TokenCommand};
+use crate::cluster::args::ClusterCommand;
+use crate::cluster::console::args::ConsoleArgs;
+use crate::install::config::args::ConfigCommand;
+use crate::install::local::args::{LocalCommand, NodeCommand};
+use crate::install::server::args::ServerCommand;
+use crate::k8s::args::{K8sCommand, KubeArgs};
+use crate::messages::args::{PullArgs, ReadArgs, SubscribeArgs};
+use crate::messages::keys::args::{GetArgs, SetArgs, UnsetArgs};
+use crate::top::args::TopArgs;
+use crate::topics::backup::args::{BackupArgs, RestoreArgs};
+use crate::topics::group::args::{AckArgs, GroupCommand, WorkArgs};
+use crate::topics::topic::args::TopicCommand;
+
 pub mod list;
-pub mod local;
-pub mod messages;
 pub mod position;
-pub mod server;
 pub mod short;
 pub mod time;
 pub mod tips;
-pub mod top;
-pub mod topic;
-
-pub use access::{AuthCommand, TokenCommand};
-pub use backup::{BackupArgs, RestoreArgs};
-pub use cluster::{AdminArgs, ClusterCommand};
-pub use console::ConsoleArgs;
-pub use groups::{AckArgs, GroupCommand, WorkArgs};
-pub use hcube_input::PublishArgs;
-pub use kube::{ArgSources, K8sCommand, KubeArgs, Target};
-pub use local::LocalCommand;
-pub use messages::{PullArgs, ReadArgs, SubscribeArgs};
-pub use top::TopArgs;
-pub use topic::TopicCommand;
 
 /// Printed at the end of `hcube --help`.
 fn after_help() -> String {
@@ -55,6 +45,16 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
+}
+
+/// Run one peer with settings of your own; on servers, use `hcube server`
+#[derive(Debug, Parser)]
+#[command(name = "hcube node", version)]
+pub struct NodeCli {
+    #[command(flatten)]
+    pub global: Global,
+    #[command(subcommand)]
+    pub command: NodeCommand,
 }
 
 /// Heading of the options that all commands accept.
@@ -125,7 +125,7 @@ pub enum Command {
     Local(LocalCommand),
     /// Run a hypercube on servers: one command for each of them
     #[command(subcommand)]
-    Server(server::ServerCommand),
+    Server(ServerCommand),
     /// Create, list, describe, copy, alter and delete topics
     #[command(subcommand)]
     Topic(TopicCommand),
@@ -139,13 +139,13 @@ pub enum Command {
     #[command(alias = "sub", alias = "consume")]
     Subscribe(SubscribeArgs),
     /// Print the current value of a key or of all keys, or watch them
-    Get(keys::GetArgs),
+    Get(GetArgs),
     /// Give a key a new value
     #[command(alias = "put")]
-    Set(keys::SetArgs),
+    Set(SetArgs),
     /// Delete keys, by publishing a null value for each
     #[command(aliases = ["delete-key", "tombstone"])]
-    Unset(keys::UnsetArgs),
+    Unset(UnsetArgs),
     /// Run a program for each message, as a consumer of a group
     Work(WorkArgs),
     /// Acknowledge single messages that a consumer group has delivered, or deliver them again
@@ -183,15 +183,15 @@ pub enum Command {
     #[command(subcommand)]
     Auth(AuthCommand),
     /// Deny everything to a client, on open connections as well
-    Block(access::BlockArgs),
+    Block(BlockArgs),
     /// Remove the block of a client
-    Unblock(access::BlockArgs),
+    Unblock(BlockArgs),
     /// Show a hypercube on Kubernetes
     #[command(subcommand, name = "k8s")]
     K8s(K8sCommand),
     /// Save the endpoint that commands use by default, with its certificate authority and token
     #[command(subcommand)]
-    Config(config::ConfigCommand),
+    Config(ConfigCommand),
     /// Find common problems: peers, versions, clocks, disks, leaders, consumer groups and transactions; fails if there are any
     Doctor,
     /// Explain an error code or an exit code, with its cause and the next step
@@ -220,7 +220,7 @@ pub enum Command {
     },
     /// Run one peer with settings of your own; on servers, use `hcube server`
     #[command(subcommand)]
-    Node(Box<local::NodeCommand>),
+    Node(Box<NodeCommand>),
     #[command(flatten)]
     Short(short::ShortCommand),
 }

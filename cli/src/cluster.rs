@@ -5,11 +5,12 @@ use hcube_cli_common::output::{Output, printable};
 use hcube_cli_common::route;
 use hcube_client::Client;
 
-use crate::args::cluster::{StatusArgs, WaitArgs};
-use crate::args::{ClusterCommand, RouteArgs};
+use crate::args::RouteArgs;
+use crate::cluster::args::{ClusterCommand, StatusArgs, WaitArgs};
 use crate::k8s::PortForward;
 
 mod administration;
+pub mod args;
 mod changes;
 mod clients;
 pub mod console;
@@ -27,7 +28,6 @@ mod watch;
 
 pub use administration::Administration;
 pub use each_peer::peer_at;
-#[cfg(feature = "top")]
 pub use status::state_name;
 pub use status::summary;
 

@@ -7,8 +7,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Api;
 use kube::api::ListParams;
 
-use crate::args::{K8sCommand, KubeArgs};
+use crate::k8s::args::{K8sCommand, KubeArgs};
 
+pub mod args;
 mod bench;
 mod choose;
 mod grant;

@@ -10,32 +10,21 @@ use hcube_cli_common::exit;
 use hcube_cli_common::output::{Output, StdoutClosed, print_error, with_causes};
 
 mod access;
-#[cfg_attr(
-    not(all(feature = "kubernetes", feature = "top")),
-    allow(dead_code, reason = "arguments of commands that are left out")
-)]
 mod args;
 mod cluster;
 mod help;
 mod install;
-#[cfg(feature = "kubernetes")]
-mod k8s;
-#[cfg(not(feature = "kubernetes"))]
-#[path = "k8s_absent.rs"]
 mod k8s;
 mod messages;
 mod rough_time;
-#[cfg(feature = "top")]
-mod top;
-#[cfg(not(feature = "top"))]
-#[path = "top_absent.rs"]
 mod top;
 mod topics;
 
-use args::local::NodeCli;
 use args::tips::add_tip;
-use args::{ArgSources, Cli, Command, Global, LocalCommand, Target};
+use args::{Cli, Command, Global, NodeCli};
+use install::local::args::LocalCommand;
 use k8s::PortForward;
+use k8s::args::{ArgSources, Target};
 
 /// Runs the command that the arguments of this process name.
 pub fn run_process() -> ExitCode {
@@ -77,7 +66,7 @@ fn parse_node_args() -> Option<(Cli, Target)> {
 
 /// Parses the arguments and selects the target. Exits on a usage error.
 fn parse_args() -> (Cli, Target) {
-    let is_plugin = std::env::args().next().is_some_and(|program| args::kube::is_plugin(&program));
+    let is_plugin = std::env::args().next().is_some_and(|program| k8s::args::is_plugin(&program));
     let mut definition = Cli::command();
     if is_plugin {
         definition = definition.bin_name("kubectl hcube");

@@ -1,6 +1,7 @@
 //! The commands that publish and read messages.
 
 pub mod ack;
+pub mod args;
 pub mod keys;
 pub mod leaderless;
 pub mod publish;

@@ -15,8 +15,9 @@ use ratatui::crossterm::event::{self, Event};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::args::TopArgs;
+use crate::top::args::TopArgs;
 
+pub mod args;
 mod collector;
 mod cube;
 mod draw;

@@ -72,7 +72,6 @@ pub struct HypercubeObjects {
     pub awaits_node_port: bool,
 }
 
-#[must_use]
 pub fn objects(input: BuildInput<'_>) -> HypercubeObjects {
     HypercubeObjects {
         service_account: with_digest(service_account(input)),
@@ -89,7 +88,6 @@ pub fn objects(input: BuildInput<'_>) -> HypercubeObjects {
 ///
 /// # Panics
 /// The object has no name or uid.
-#[must_use]
 pub fn owner_reference(hypercube: &Hypercube) -> OwnerReference {
     let owner = hypercube.controller_owner_ref(&()).expect("the API server sets name and uid");
     OwnerReference { block_owner_deletion: Some(false), ..owner }

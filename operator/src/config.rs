@@ -35,13 +35,11 @@ pub struct OperatorArgs {
 
 impl OperatorArgs {
     /// Identifies this operator in `status.operator`. All its replicas share the name.
-    #[must_use]
     pub fn name(&self) -> String {
         format!("{}/{}", self.namespace, self.lease)
     }
 
     /// The only namespace to watch, or `None` for all namespaces.
-    #[must_use]
     pub fn watched(&self) -> Option<&str> {
         // The chart always sets the variable, and leaves it empty for all namespaces.
         self.watch_namespace.as_deref().filter(|namespace| !namespace.is_empty())
@@ -49,7 +47,6 @@ impl OperatorArgs {
 
     /// Listen address of the peers, for all addresses of their pods. `[::]` includes IPv4. It is not the only value,
     /// because `spec.image` can name an old version, which cannot listen on `[::]` on nodes without IPv6.
-    #[must_use]
     pub fn peer_listen_ip(&self) -> IpAddr {
         if self.pod_ips.iter().any(IpAddr::is_ipv6) {
             Ipv6Addr::UNSPECIFIED.into()

@@ -60,7 +60,6 @@ pub struct ContextParts {
 }
 
 impl Context {
-    #[must_use]
     pub fn new(parts: ContextParts) -> Self {
         let ContextParts { client, stores, hypercubes, peers, defaults, domain, metrics, operator, pod } =
             parts;
@@ -84,7 +83,6 @@ impl Context {
     }
 
     /// Returns the names of a Hypercube's objects.
-    #[must_use]
     pub fn names(&self, hypercube: &Hypercube) -> ObjectNames {
         ObjectNames {
             name: hypercube.metadata.name.clone().unwrap_or_default(),
@@ -118,7 +116,6 @@ impl Context {
     }
 
     /// Whether another operator manages a Hypercube.
-    #[must_use]
     pub fn is_managed_by_other(&self, hypercube: &Hypercube) -> bool {
         let owner = hypercube.status.as_ref().and_then(|status| status.operator.as_ref());
         owner.is_some_and(|owner| *owner != self.operator)
@@ -126,7 +123,6 @@ impl Context {
 }
 
 /// Returns the current time in whole seconds, the precision of Kubernetes timestamps.
-#[must_use]
 pub fn now() -> Time {
     let now = k8s_openapi::jiff::Timestamp::now();
     Time(k8s_openapi::jiff::Timestamp::from_second(now.as_second()).unwrap_or(now))

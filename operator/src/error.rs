@@ -26,24 +26,20 @@ fn kube_message(error: &kube::Error) -> String {
 
 impl Error {
     /// Whether the object changed since it was read. A retry reads the new version.
-    #[must_use]
     pub fn is_conflict(&self) -> bool {
         self.status() == Some(409)
     }
 
-    #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.status() == Some(404)
     }
 
     /// Whether retries fail until a user changes something, such as a quota, a role or an object.
-    #[must_use]
     pub fn is_permanent(&self) -> bool {
         matches!(self, Self::Object(_)) || self.is_rejection()
     }
 
     /// Whether Kubernetes rejected the request because of its content or a missing permission.
-    #[must_use]
     pub fn is_rejection(&self) -> bool {
         matches!(self.status(), Some(403 | 422))
     }

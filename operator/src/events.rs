@@ -21,7 +21,6 @@ pub struct EventPublisher {
 
 impl EventPublisher {
     /// `pod` is the name of the operator's own pod.
-    #[must_use]
     pub fn new(client: Client, pod: Option<String>) -> Self {
         let reporter = Reporter { controller: FIELD_MANAGER.into(), instance: pod };
         Self { client, reporter, dedup: EventDedup::default() }

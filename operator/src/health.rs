@@ -20,7 +20,6 @@ pub struct HealthServer {
 
 impl HealthServer {
     /// Creates a server that is not ready yet.
-    #[must_use]
     pub fn new(metrics: Arc<OperatorMetrics>) -> Self {
         Self { metrics, ready: Arc::default() }
     }

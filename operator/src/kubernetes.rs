@@ -26,7 +26,6 @@ pub fn client(mut config: Config, timeout: Duration) -> kube::Result<Client> {
 }
 
 /// Settings of a watch with a client that has [`TIMEOUT`].
-#[must_use]
 pub fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
 }

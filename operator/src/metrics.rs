@@ -120,7 +120,6 @@ impl OperatorMetrics {
     }
 
     /// Returns all metrics in the OpenMetrics text format.
-    #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
         // Writing to a String cannot fail.

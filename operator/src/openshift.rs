@@ -7,7 +7,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList;
 /// The API group of the security context constraints.
 const API_GROUP: &str = "security.openshift.io";
 
-#[must_use]
 pub fn is_openshift(groups: &APIGroupList) -> bool {
     groups.groups.iter().any(|group| group.name == API_GROUP)
 }

@@ -31,7 +31,6 @@ pub struct PeerEndpoint {
 }
 
 impl PeerEndpoint {
-    #[must_use]
     pub fn new(names: &ObjectNames, ordinal: u16, ip: String, secrets: &HypercubeSecrets) -> Self {
         Self {
             ip,

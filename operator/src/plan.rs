@@ -69,7 +69,6 @@ pub struct ReconcilePlan {
     pub failing: BTreeSet<u16>,
 }
 
-#[must_use]
 pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
     let mut plan = ReconcilePlan {
         replicas: pod_count::replicas(input),
@@ -108,7 +107,6 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
 }
 
 impl<'i> PlanInput<'i> {
-    #[must_use]
     pub fn phase(self) -> BootstrapPhase {
         // The operator never writes an invalid cluster ID, so one that does not parse is ignored.
         match self.status.cluster_id.as_deref().and_then(|id| id.parse().ok()) {

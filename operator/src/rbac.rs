@@ -18,7 +18,6 @@ pub enum RbacScope {
 
 impl RbacScope {
     /// The key in `operator/rbac.yaml`.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -115,7 +114,6 @@ pub(crate) fn allows(group: &str, resource: &str, verb: &str) -> bool {
 }
 
 /// Returns the rules of each role.
-#[must_use]
 pub fn rules() -> BTreeMap<&'static str, Vec<PolicyRule>> {
     let texts = |list: &[&str]| list.iter().map(|&text| text.to_owned()).collect();
     let mut rules: BTreeMap<_, Vec<PolicyRule>> = BTreeMap::new();
@@ -131,7 +129,6 @@ pub fn rules() -> BTreeMap<&'static str, Vec<PolicyRule>> {
 }
 
 /// Returns the content of `operator/rbac.yaml`.
-#[must_use]
 pub fn yaml() -> String {
     let header = "# Generated from operator/src/rbac.rs by `HCUBE_BLESS=1 tests/run --stage unit -- rbac`.\n";
     format!("{header}{}", hcube_crd::manifest::to_yaml(&rules()))

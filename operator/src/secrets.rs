@@ -52,7 +52,6 @@ pub enum RotationStep {
 
 impl RotationStep {
     /// The text in annotations and in the status.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Settled => "Settled",
@@ -108,7 +107,6 @@ impl HypercubeSecrets {
     }
 
     /// Reads the secrets from an object. Returns `None` if its content is invalid.
-    #[must_use]
     pub fn from_object(object: &Secret) -> Option<Self> {
         let data =
             object.data.clone().unwrap_or_default().into_iter().map(|(key, bytes)| (key, bytes.0)).collect();
@@ -146,14 +144,12 @@ impl HypercubeSecrets {
     }
 
     /// The rotation and its step. Pods carry this text as an annotation, so a change restarts them.
-    #[must_use]
     pub fn version(&self) -> String {
         format!("{}.{}", self.rotation, self.step.as_str())
     }
 
     /// All CA certificates, as PEM text. Clients and the operator trust them. The text is the same before and after the
     /// peers switch to a new CA.
-    #[must_use]
     pub fn ca_certificates(&self) -> String {
         let mut certificates = self.authorities.certificates.clone();
         certificates.sort();
@@ -161,7 +157,6 @@ impl HypercubeSecrets {
     }
 
     /// When clients that only know a previous CA can no longer connect, or `None` if they cannot now.
-    #[must_use]
     pub fn previous_ca_expires_at(&self, now: SystemTime) -> Option<SystemTime> {
         self.authorities.previous_expires_at(now)
     }
@@ -183,7 +178,6 @@ impl HypercubeSecrets {
     ///
     /// The first step changes no certificate that a peer uses. The exception is a Secret that was created again: its
     /// first step restarts the peers, which then use its CA for the first time.
-    #[must_use]
     pub fn needs_clients(&self) -> bool {
         self.step != RotationStep::Settled || self.authorities.certificates.len() > 1
     }
@@ -249,7 +243,6 @@ impl HypercubeSecrets {
         data.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
-    #[must_use]
     pub fn to_object(&self, names: &ObjectNames, owner: OwnerReference) -> Secret {
         Secret {
             metadata: ObjectMeta {
@@ -268,7 +261,6 @@ impl HypercubeSecrets {
 }
 
 /// Generates a secret of 256 random bits, as hexadecimal digits.
-#[must_use]
 pub fn generate() -> String {
     let bits: [u128; 2] = rand::random();
     format!("{:032x}{:032x}", bits[0], bits[1])

@@ -29,49 +29,41 @@ pub struct Stores {
 }
 
 impl Stores {
-    #[must_use]
     pub fn pods_of(&self, names: &ObjectNames) -> Vec<Arc<Pod>> {
         self.pods.state_filter(|pod| belongs_to(pod, names))
     }
 
-    #[must_use]
     pub fn claims_of(&self, names: &ObjectNames) -> Vec<Arc<PersistentVolumeClaim>> {
         self.claims.state_filter(|claim| belongs_to(claim, names))
     }
 
-    #[must_use]
     pub fn stateful_set_of(&self, names: &ObjectNames) -> Option<Arc<StatefulSet>> {
         self.stateful_sets.get(&ObjectRef::new(names.stateful_set()).within(&names.namespace))
     }
 
-    #[must_use]
     pub fn client_service_of(&self, names: &ObjectNames) -> Option<Arc<Service>> {
         self.services.get(&ObjectRef::new(names.client_service()).within(&names.namespace))
     }
 
     /// Returns the HypercubeTopics of a Hypercube, from all namespaces.
-    #[must_use]
     pub fn topics_of(&self, names: &ObjectNames) -> Vec<Arc<HypercubeTopic>> {
         self.topics
             .state_filter(|topic| topic.spec.hypercube.refers_to(topic.meta().namespace.as_deref(), names))
     }
 
     /// Returns the HypercubeGrants of a Hypercube, from all namespaces.
-    #[must_use]
     pub fn grants_of(&self, names: &ObjectNames) -> Vec<Arc<HypercubeGrant>> {
         self.grants
             .state_filter(|grant| grant.spec.hypercube.refers_to(grant.meta().namespace.as_deref(), names))
     }
 
     /// Returns the ConfigMaps for clients of a Hypercube, from all namespaces.
-    #[must_use]
     pub fn client_configs_of(&self, names: &ObjectNames) -> Vec<Arc<ConfigMap>> {
         self.client_configs.state_filter(|config| is_client_config(config, names))
     }
 }
 
 /// Whether an object is the ConfigMap for clients of a Hypercube, and not one of others with the same name.
-#[must_use]
 pub fn is_client_config(config: &ConfigMap, names: &ObjectNames) -> bool {
     let label = |key| config.meta().labels.as_ref().and_then(|labels| labels.get(key));
     config.meta().name == Some(names.client_config())

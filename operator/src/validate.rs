@@ -9,7 +9,6 @@ use hcube_crd::{Amount, HypercubeSpec};
 const STORAGE_BYTES_MIN: u64 = 256 << 20;
 
 /// Returns a message for each invalid field. The operator only updates the access rules while there are any.
-#[must_use]
 pub fn errors(spec: &HypercubeSpec) -> Vec<String> {
     let mut errors = Vec::new();
     let mut check = |is_valid: bool, error: String| {

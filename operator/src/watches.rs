@@ -33,7 +33,6 @@ pub struct WatchScope {
 }
 
 impl WatchScope {
-    #[must_use]
     pub fn api<K>(&self) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -46,7 +45,6 @@ impl WatchScope {
 }
 
 /// Returns the stores, and the watches that the caller has to poll to keep them up to date.
-#[must_use]
 pub fn watch_objects(
     scope: &WatchScope,
     hypercubes: Store<Hypercube>,
@@ -172,7 +170,6 @@ pub enum TopicEvent {
 }
 
 /// Returns the store of HypercubeTopics, and the watch that the caller has to poll to keep it up to date.
-#[must_use]
 pub fn watch_topics(
     scope: &WatchScope,
     events: UnboundedSender<TopicEvent>,

@@ -6,11 +6,12 @@ use clap::Subcommand;
 use hcube_cli_common::printer::FilterArgs;
 use hcube_core::access::TopicPattern;
 
-use super::cluster::{ClusterCommand, PeerChoice, StatusArgs};
-use super::groups::{GroupCommand, LagArgs, SoughtGroup};
-use super::local::{DownArgs, LocalCommand, LogsArgs, UpArgs};
-use super::messages::{PullArgs, ReadArgs};
-use super::{Command, TopicCommand};
+use crate::args::Command;
+use crate::cluster::args::{ClusterCommand, PeerChoice, StatusArgs};
+use crate::install::local::args::{DownArgs, LocalCommand, LogsArgs, UpArgs};
+use crate::messages::args::{PullArgs, ReadArgs};
+use crate::topics::group::args::{GroupCommand, LagArgs, SoughtGroup};
+use crate::topics::topic::args::TopicCommand;
 
 /// Commands that stand for a longer one. They are not listed in the help.
 #[derive(Debug, Subcommand)]

@@ -17,7 +17,7 @@ use hcube_core::cube::Cube;
 use hcube_core::ids::ClusterId;
 use hcube_local::fleet::pending_slots;
 
-use crate::args::AdminArgs;
+use crate::cluster::args::AdminArgs;
 use crate::install::local;
 use crate::k8s::PortForward;
 

@@ -6,7 +6,7 @@ use hcube_cli_common::output::Output;
 use super::administration::{Administration, pick};
 use super::members;
 use super::status::describe_rebalance;
-use crate::args::cluster::WaitArgs;
+use crate::cluster::args::WaitArgs;
 
 /// Moves all replicas away from a peer.
 pub async fn drain(

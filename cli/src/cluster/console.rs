@@ -13,8 +13,9 @@ use reqwest::Method;
 use reqwest::header::HeaderMap;
 use serde_json::json;
 
-use crate::args::ConsoleArgs;
+use crate::cluster::console::args::ConsoleArgs;
 
+pub mod args;
 mod proxy;
 
 use proxy::ConsoleProxy;

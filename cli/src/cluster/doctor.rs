@@ -6,10 +6,10 @@ use hcube_cli_common::exit;
 use hcube_cli_common::output::Output;
 use serde::Serialize;
 
-use crate::args::KubeArgs;
 use crate::install::local;
 use crate::k8s;
 use crate::k8s::PortForward;
+use crate::k8s::args::KubeArgs;
 
 mod compaction;
 mod endpoints;

@@ -8,7 +8,7 @@ use hcube_api::label::Label;
 use hcube_core::cube::Cube;
 use hcube_core::ids::Vertex;
 
-use crate::args::cluster::Theme;
+use crate::cluster::args::Theme;
 
 /// Highest dimension with a readable picture: 16 peers.
 const DIMENSION_MAX: u8 = 4;

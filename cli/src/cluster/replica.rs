@@ -13,7 +13,8 @@ use hcube_core::ids::Slot;
 use hcube_core::topic::Name;
 use serde::Serialize;
 
-use crate::args::{PullArgs, ReadArgs, ReplicaCommand};
+use crate::args::ReplicaCommand;
+use crate::messages::args::{PullArgs, ReadArgs};
 use crate::messages::pull;
 
 /// Current role of a replica.

@@ -16,7 +16,7 @@ use crate::args::Cli;
 const INTRODUCTION: &str = "\
 # Commands
 
-`hcube COMMAND --help` prints the same. This page is generated from `cli/src/args`.
+`hcube COMMAND --help` prints the same. This page is generated from `cli/src/args.rs`.
 ";
 
 #[test]

@@ -9,7 +9,9 @@ use hcube_cli_common::output::{Output, Table};
 use hcube_client::parse_endpoint;
 use serde::{Deserialize, Serialize};
 
-use crate::args::config::{ConfigCommand, SavedOption};
+use crate::install::config::args::{ConfigCommand, SavedOption};
+
+pub mod args;
 
 /// The content of the file.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,9 +13,9 @@ use hcube_local::fleet::{Fleet, FleetOptions, Lifetime, RESIZE_INTERVAL, ResizeS
 use hcube_local::{ClusterDir, PendingResize};
 use serde::Serialize;
 
-use crate::args::LocalCommand;
-use crate::args::local::{DownArgs, LocalDirArgs, UpArgs};
+use crate::install::local::args::{DownArgs, LocalCommand, LocalDirArgs, UpArgs};
 
+pub mod args;
 mod leadership;
 mod logs;
 

@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 
 use tokio::sync::oneshot;
 
-use crate::args::local::NodeCommand;
+use crate::install::local::args::NodeCommand;
 
 /// Runs the peer until SIGTERM or, if requested, until stdin is closed.
 pub fn run(command: NodeCommand) -> anyhow::Result<()> {

@@ -20,9 +20,10 @@ use anyhow::bail;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
 
-use crate::args::server::ServerCommand;
+use crate::install::server::args::ServerCommand;
 
 mod address;
+pub mod args;
 mod files;
 mod init;
 mod invitation;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::choose;
 use super::port_forward::access::{KubeAccess, explain};
-use crate::args::KubeArgs;
+use crate::k8s::args::KubeArgs;
 
 mod job;
 mod state;

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::choose;
 use super::port_forward::access::{KubeAccess, explain};
-use crate::args::kube::GrantCommand;
+use crate::k8s::args::GrantCommand;
 
 /// Usual time for the operator to send a new grant to the peers, with a margin.
 const PROCESSING_TIME: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use hcube_crd::manifest::to_yaml;
 use hcube_crd::names::{CA_CERTIFICATE_KEY, CLIENT_DIRECTORY, CLIENT_TOKEN_SECONDS, ObjectNames};
 use serde_json::{Value, json};
 
-use crate::args::kube::KafkaLibrary;
+use crate::k8s::args::KafkaLibrary;
 
 /// Prints the part of a pod that mounts token, certificate authorities and address of the Hypercube.
 pub fn run(names: &ObjectNames, namespace: &str, output: &Output) -> anyhow::Result<()> {

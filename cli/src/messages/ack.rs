@@ -11,7 +11,8 @@ use serde::Serialize;
 
 use super::pull;
 use super::subscribe::long_running_client;
-use crate::args::{AckArgs, SubscribeArgs};
+use crate::messages::args::SubscribeArgs;
+use crate::topics::group::args::AckArgs;
 use crate::topics::topic::age_text;
 
 /// JSON output for a leased message.

@@ -14,8 +14,10 @@ use hcube_core::access::TopicPattern;
 use hcube_core::limits::MESSAGE_BYTES_MAX;
 use serde_json::json;
 
-use crate::args::keys::{GetArgs, SetArgs, UnsetArgs};
+use crate::messages::keys::args::{GetArgs, SetArgs, UnsetArgs};
 use crate::topics::transaction::report_waiting;
+
+pub mod args;
 
 /// Runs `hcube get`.
 pub async fn get(args: GetArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {

@@ -8,11 +8,10 @@ use anyhow::Context as _;
 use hcube_cli_common::connection::{Connection, RETRY_TIMEOUT};
 use hcube_cli_common::output::{Output, print_info};
 use hcube_client::{Client, Name};
-use hcube_input::{Input, TopicRules};
+use hcube_input::{Input, PublishArgs, TopicRules};
 use tokio::time::{Instant, sleep};
 
 use super::leaderless::{self, STALL};
-use crate::args::PublishArgs;
 
 mod atomic;
 

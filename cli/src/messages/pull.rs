@@ -15,8 +15,8 @@ use hcube_core::cube::Cube;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use super::stored::{StoredMessages, StoredQuery};
-use crate::args::PullArgs;
 use crate::args::position::Position;
+use crate::messages::args::PullArgs;
 use crate::topics::transaction::report_waiting;
 
 pub mod start;

@@ -21,8 +21,8 @@ use hcube_client::{Client, Error, Name};
 use tokio::time::timeout;
 
 use super::leaderless;
-use crate::args::ReadArgs;
 use crate::args::position::Position;
+use crate::messages::args::ReadArgs;
 use crate::topics::transfer::compaction::may_have_holes;
 
 /// Maximum messages per request.

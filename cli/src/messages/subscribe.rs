@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::pull;
 use super::stored::{StoredMessages, StoredQuery, skip_deleted};
 use crate::args::position::Position;
-use crate::args::{PullArgs, SubscribeArgs};
+use crate::messages::args::{PullArgs, SubscribeArgs};
 use crate::topics::group;
 use crate::topics::transaction::report_waiting;
 

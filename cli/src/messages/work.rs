@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::subscribe::{group_error, long_running_client, report_new_group};
-use crate::args::WorkArgs;
+use crate::topics::group::args::WorkArgs;
 use crate::topics::transaction::report_waiting;
 
 mod stderr;

@@ -19,9 +19,10 @@ use super::transfer::groups::{report_dead, some_names};
 use super::transfer::snapshot::Overtaken;
 use super::transfer::source::{SourceTopic, is_deleted};
 use super::transfer::{ReadPartition, compaction};
-use crate::args::BackupArgs;
 use crate::messages::pull;
+use crate::topics::backup::args::BackupArgs;
 
+pub mod args;
 mod files;
 pub mod restore;
 

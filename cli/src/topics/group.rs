@@ -8,9 +8,10 @@ use hcube_core::consumer_group::GroupOrder;
 use hcube_core::topic::alias_of;
 
 use super::topic::age_text;
-use crate::args::groups::{GroupCommand, GroupName, LagArgs, SoughtGroup};
 pub use crate::rough_time::about;
+use crate::topics::group::args::{GroupCommand, GroupName, LagArgs, SoughtGroup};
 
+pub mod args;
 pub mod kafka;
 mod search;
 

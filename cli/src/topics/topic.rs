@@ -21,14 +21,14 @@ use serde::Serialize;
 
 use super::transaction::report_waiting_in;
 use super::transfer::compaction::{has_policy, may_have_holes};
-use crate::args::TopicCommand;
-use crate::args::cluster::WaitArgs;
 use crate::args::position::Position;
-use crate::args::topic::{AlterTopicArgs, CreateTopicArgs};
 use crate::cluster::Administration;
+use crate::cluster::args::WaitArgs;
 use crate::k8s::PortForward;
 use crate::messages::pull;
+use crate::topics::topic::args::{AlterTopicArgs, CreateTopicArgs, TopicCommand};
 
+pub mod args;
 pub mod copy;
 
 const PARTITION_COLUMNS: [&str; 7] =

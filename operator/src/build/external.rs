@@ -24,7 +24,6 @@ pub struct ExternalAccess {
 
 impl ExternalAccess {
     /// `service` is the live Service for clients.
-    #[must_use]
     pub fn new(spec: &HypercubeSpec, service: Option<&Service>) -> Self {
         let announced = spec.service.external_address.as_deref().and_then(host_and_port);
         let mut hosts: BTreeSet<String> = spec.hosts.iter().filter_map(|text| host(text)).collect();
@@ -70,7 +69,6 @@ impl ExternalAccess {
     }
 
     /// The addresses for the status, as `host:port`.
-    #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         match (&self.announced, self.port) {
             (Some(announced), _) => vec![announced.clone()],

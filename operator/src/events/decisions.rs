@@ -41,7 +41,6 @@ impl EventPublisher {
     }
 
     /// Starts the list of decisions of one reconcile.
-    #[must_use]
     pub fn decisions<'e>(&'e self, hypercube: &'e Hypercube, names: &'e ObjectNames) -> Decisions<'e> {
         let previous = self.dedup.take_decisions(uid(hypercube));
         Decisions { events: self, hypercube, names, previous, current: BTreeSet::new() }

@@ -125,7 +125,6 @@ pub enum ObservedStorageClass {
 }
 
 impl ObservedState {
-    #[must_use]
     pub fn identity(&self, ordinal: u16) -> Option<&PeerIdentity> {
         match self.identities.get(&ordinal)? {
             IdentityReply::Received(identity) => Some(identity),
@@ -134,20 +133,17 @@ impl ObservedState {
     }
 
     /// Whether a pod responds, and has the volume of the member at its vertex.
-    #[must_use]
     pub fn runs_member(&self, view: &ObservedCluster, ordinal: u16) -> bool {
         let both = self.identity(ordinal).zip(view.member_at(ordinal));
         both.is_some_and(|(identity, member)| identity.incarnation == member.incarnation)
     }
 
     /// Whether a pod is ready and not terminating.
-    #[must_use]
     pub fn is_ready(&self, ordinal: u16) -> bool {
         self.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.terminating)
     }
 
     /// One more than the highest ordinal whose volume may hold data.
-    #[must_use]
     pub fn claims_end(&self) -> u16 {
         let live = self.claims.iter().filter(|(_, claim)| claim.retired.is_none() && !claim.terminating);
         live.map(|(ordinal, _)| ordinal + 1).max().unwrap_or_default()
@@ -156,19 +152,16 @@ impl ObservedState {
 
 impl ObservedCluster {
     /// The number of members.
-    #[must_use]
     pub fn peers(&self) -> u16 {
         u16::try_from(self.members.members.len()).unwrap_or(u16::MAX)
     }
 
-    #[must_use]
     pub fn member_at(&self, vertex: u16) -> Option<&MemberStatus> {
         self.members.members.iter().find(|member| member.vertex.0 == vertex)
     }
 }
 
 /// Returns the vertices of a slot's voting replicas. Replicas that still arrive do not vote, replicas that leave do.
-#[must_use]
 pub fn voters(slot: &SlotPlacement) -> Vec<u16> {
     let arrived =
         slot.replicas.iter().filter(|label| !slot.readers.contains(label) && !slot.arriving.contains(label));

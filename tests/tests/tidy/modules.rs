@@ -238,8 +238,8 @@ fn public_type(line: &str) -> Option<&str> {
 fn public_types_have_unique_names() {
     let mut files_by_name: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (path, source) in rust_sources() {
-        // Clients of other systems are a workspace of their own. A module that stands for an absent one has its names.
-        let is_separate = path.starts_with("tests/bench/rivals/") || path.ends_with("_absent.rs");
+        // Clients of other systems are a workspace of their own.
+        let is_separate = path.starts_with("tests/bench/rivals/");
         if module_of(&path).is_none() || is_separate {
             continue;
         }

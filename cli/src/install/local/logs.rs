@@ -12,7 +12,7 @@ use hcube_cli_common::signals;
 use hcube_local::fleet::Fleet;
 use serde::Serialize;
 
-use crate::args::local::LogsArgs;
+use crate::install::local::args::LogsArgs;
 
 /// Interval between checks for new lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

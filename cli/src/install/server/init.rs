@@ -14,7 +14,7 @@ use super::files::{CA, CA_KEY, CLUSTER_ID, ConfigDir, SECRET, SETTINGS, TOKEN};
 use super::peer::{OwnPeer, POLL};
 use super::settings::Settings;
 use super::{invite, process, redundancy};
-use crate::args::server::{InitArgs, PeerArgs};
+use crate::install::server::args::{InitArgs, PeerArgs};
 
 /// Timeout for the new hypercube to serve clients.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);

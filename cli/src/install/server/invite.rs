@@ -12,7 +12,7 @@ use super::address::{ServerAddress, host_of, is_loopback};
 use super::files::CA;
 use super::invitation::JoinInvitation;
 use super::peer::OwnPeer;
-use crate::args::server::InvitationArgs;
+use crate::install::server::args::InvitationArgs;
 
 /// JSON output.
 #[derive(Debug, Serialize)]

@@ -21,7 +21,7 @@ use super::invitation::JoinInvitation;
 use super::peer::{OwnPeer, POLL};
 use super::settings::Settings;
 use super::{process, redundancy};
-use crate::args::server::{JoinArgs, PeerArgs};
+use crate::install::server::args::{JoinArgs, PeerArgs};
 
 /// Clocks may differ by this much. `hcube doctor` has the same limit.
 const CLOCK_OFFSET_MAX_MS: u64 = 5_000;

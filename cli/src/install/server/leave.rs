@@ -17,8 +17,8 @@ use super::address::{ServerAddress, server_name};
 use super::files::{SETTINGS, clear_data};
 use super::peer::{OwnPeer, POLL, address_of, known_members};
 use super::process;
-use crate::args::server::LeaveArgs;
 use crate::cluster::Administration;
+use crate::install::server::args::LeaveArgs;
 
 /// Fewer servers cannot have several replicas.
 const REPLICATED_SERVERS_MIN: usize = 3;

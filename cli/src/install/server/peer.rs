@@ -12,9 +12,9 @@ use hcube_client::Admin;
 use super::address::{STRIDE, ServerAddress, host_of};
 use super::files::{CA, ConfigDir, TOKEN, URL};
 use super::settings::Settings;
-use crate::args::AdminArgs;
-use crate::args::local::LocalDirArgs;
 use crate::cluster::Administration;
+use crate::cluster::args::AdminArgs;
+use crate::install::local::args::LocalDirArgs;
 
 /// Timeout of a request to the peer on this machine.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,7 +15,7 @@ use super::files::{ConfigDir, clear_data};
 use super::peer::{OwnPeer, POLL, known_members};
 use super::settings::Settings;
 use super::{join, leave, process};
-use crate::args::server::ReplaceArgs;
+use crate::install::server::args::ReplaceArgs;
 
 /// Runs `hcube server replace`.
 pub async fn run(args: &ReplaceArgs, output: &Output) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::address::{BASE_PORT, STRIDE, host_of, host_port, is_loopback};
 use super::files::{ConfigDir, SECRET, SETTINGS, TOKEN};
-use crate::args::server::PeerArgs;
+use crate::install::server::args::PeerArgs;
 
 const INTRODUCTION: &str = "\
 # Settings of `hcube node run`, written by `hcube server`. To apply a change, restart the service:
@@ -229,7 +229,7 @@ mod tests {
             data_dir: None,
             zone: None,
             foreground: false,
-            dir: crate::args::server::ConfigDirArgs { config_dir: "/etc/hcube".into() },
+            dir: crate::install::server::args::ConfigDirArgs { config_dir: "/etc/hcube".into() },
         }
     }
 

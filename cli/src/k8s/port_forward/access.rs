@@ -8,7 +8,7 @@ use hcube_client::root_cause;
 use kube::config::{Config, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::core::Status;
 
-use crate::args::KubeArgs;
+use crate::k8s::args::KubeArgs;
 
 /// Timeout for connections to the API server.
 const CONNECT: Duration = Duration::from_secs(10);

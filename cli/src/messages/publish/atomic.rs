@@ -13,11 +13,10 @@ use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, counted, grouped, message_count, print_info};
 use hcube_cli_common::signals;
 use hcube_client::{Error, Name};
-use hcube_input::Input;
+use hcube_input::{Input, PublishArgs};
 use serde::Serialize;
 
 use super::report_input;
-use crate::args::PublishArgs;
 
 const NOTHING: &str = "nothing was published";
 

@@ -20,7 +20,7 @@ use tokio::task::{consume_budget, yield_now};
 
 use super::content_text;
 use super::files::{BackupReader, Manifest, TopicBackup};
-use crate::args::RestoreArgs;
+use crate::topics::backup::args::RestoreArgs;
 use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions, some_names};
 use crate::topics::transfer::snapshot::{self, SnapshotReader};
 use crate::topics::transfer::writer::TopicWriter;

@@ -14,7 +14,7 @@ use hcube_input::ExactMessage;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::args::topic::CopyArgs;
+use crate::topics::topic::args::CopyArgs;
 use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
 use crate::topics::transfer::snapshot;
 use crate::topics::transfer::source::SourceTopic;

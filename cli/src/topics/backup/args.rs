@@ -6,7 +6,7 @@ use clap::Args;
 use hcube_core::access::TopicPattern;
 use hcube_core::topic::Name;
 
-use super::list::item;
+use crate::args::list::item;
 
 /// Arguments of `hcube backup`.
 #[derive(Debug, Clone, Args)]

@@ -6,10 +6,9 @@ use hcube_cli_common::units::{self, Bound};
 use hcube_core::access::TopicPattern;
 use hcube_core::topic::Name;
 
-use super::AdminArgs;
-use super::cluster::WaitArgs;
-use super::list::item;
-use super::position::{Position, parse_before};
+use crate::args::list::item;
+use crate::args::position::{Position, parse_before};
+use crate::cluster::args::{AdminArgs, WaitArgs};
 
 /// Arguments of `hcube topic`.
 #[derive(Debug, Subcommand)]

@@ -4,7 +4,7 @@ use clap::parser::ValueSource;
 use clap::{Args, Subcommand};
 use hcube_core::access::{Grantee, Identity, TopicPattern, Verb};
 
-use super::list::item;
+use crate::args::list::item;
 
 /// Selects a hypercube on Kubernetes.
 #[derive(Debug, Clone, Default, Args)]

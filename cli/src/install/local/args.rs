@@ -3,9 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
-
-use super::Global;
+use clap::{Args, Subcommand};
 
 /// Highest base port that leaves room for 64 ports of each of the three kinds.
 const BASE_PORT_MAX: i64 = 65_535 - 264;
@@ -143,16 +141,6 @@ impl UpArgs {
 }
 
 // The parser of `hcube node` alone: leaving out all other commands saves memory in every peer.
-/// Run one peer with settings of your own; on servers, use `hcube server`
-#[derive(Debug, Parser)]
-#[command(name = "hcube node", version)]
-pub struct NodeCli {
-    #[command(flatten)]
-    pub global: Global,
-    #[command(subcommand)]
-    pub command: NodeCommand,
-}
-
 /// Arguments of `hcube node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {

@@ -5,8 +5,8 @@ use hcube_cli_common::units::{Bound, parse_duration};
 use hcube_core::access::{Grantee, Identity, TopicPattern, Verb};
 use hcube_core::topic::Name;
 
-use super::AdminArgs;
-use super::list::{item, verb};
+use crate::args::list::{item, verb};
+use crate::cluster::args::AdminArgs;
 
 /// Arguments of `hcube token`. All of them need the administration port.
 #[derive(Debug, Subcommand)]

@@ -7,8 +7,8 @@ use hcube_cli_common::units::{parse_count, parse_duration};
 use hcube_core::access::TopicPattern;
 use hcube_core::topic::Name;
 
-use super::list::item;
-use super::position::{Position, parse_last, parse_position};
+use crate::args::list::item;
+use crate::args::position::{Position, parse_last, parse_position};
 
 /// Where to read.
 #[derive(Debug, Clone, Default, Args)]

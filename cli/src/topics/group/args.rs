@@ -9,7 +9,7 @@ use hcube_cli_common::units::parse_duration;
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::topic::Name;
 
-use super::position::{Position, parse_position};
+use crate::args::position::{Position, parse_position};
 
 /// Arguments of `hcube group`.
 #[derive(Debug, Subcommand)]

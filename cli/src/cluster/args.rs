@@ -6,8 +6,8 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use hcube_cli_common::units::parse_duration;
 use hcube_core::topic::Name;
 
-use super::list::item;
-use super::local::{LocalDirArgs, parse_replication};
+use crate::args::list::item;
+use crate::install::local::args::{LocalDirArgs, parse_replication};
 
 /// Arguments of `hcube cluster`.
 #[derive(Debug, Subcommand)]
