@@ -96,6 +96,8 @@ stage_console() {
 stage_processes() {
     install_command curl curl
     install_command ip iproute2
+    install_command nft nftables
+    install_command mkfs.ext4 e2fsprogs
     install_command jq jq
     install_command python3 python3
     install_command kcat kcat

@@ -139,6 +139,11 @@ impl Handle {
         Arc::clone(&self.shared.status.borrow())
     }
 
+    /// Whether the peer is ill in a way that also delays the requests that it forwards.
+    pub(crate) fn has_bad_links(&self) -> bool {
+        self.shared.status.borrow().observations.illness.is_some_and(hcube_broker::Illness::affects_links)
+    }
+
     /// Waits for a status that satisfies the condition. Returns `None` if the peer ends before.
     pub async fn wait_for_status(&self, condition: impl Fn(&Status) -> bool) -> Option<Arc<Status>> {
         let mut status = self.shared.status.clone();

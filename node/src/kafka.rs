@@ -24,6 +24,7 @@ mod outcome;
 mod produce;
 mod read_replica;
 mod reassignments;
+mod redirect;
 mod request;
 mod sasl;
 mod settings;

@@ -1,5 +1,7 @@
 //! A hypercube whose peers run in network namespaces of their own, so that single connections can be cut.
 
+mod faults;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -8,9 +10,12 @@ use reqwest::blocking::Client;
 use serde_json::{Value, json};
 
 use crate::http::{self, HttpResponse};
+use crate::loop_disk::LoopDisk;
 use crate::network::{BridgedNetwork, add_address, ip};
 use crate::program;
 use crate::wait::{eventually, seconds};
+
+pub use faults::{InjectedFault, PeerFault};
 
 /// Ports for clients, other peers and administration. Each peer has an address of its own.
 const PORTS: [u16; 3] = [8000, 8100, 8200];
@@ -25,6 +30,8 @@ pub struct NetnsCluster {
     /// The peers have no IPv4 address, not even 127.0.0.1.
     is_ipv6: bool,
     peers: Vec<Child>,
+    /// Empty if the peers share the disk of this machine.
+    disks: Vec<LoopDisk>,
     /// Sends requests from the host's network.
     pub client: Client,
     dir: tempfile::TempDir,
@@ -34,23 +41,30 @@ impl NetnsCluster {
     /// Starts peers with 16 slots and three replicas. Returns `None` if this user cannot create namespaces.
     #[must_use]
     pub fn up(count: u16) -> Option<Self> {
-        Self::start_all(count, false)
+        Self::start_all(count, false, false)
     }
 
     /// Like [`Self::up`], in a network with IPv6 only. The peers listen on all addresses, as in pods.
     #[must_use]
     pub fn up_with_ipv6(count: u16) -> Option<Self> {
-        Self::start_all(count, true)
+        Self::start_all(count, true, false)
     }
 
-    fn start_all(count: u16, is_ipv6: bool) -> Option<Self> {
+    /// Like [`Self::up`], with a file system for each peer.
+    #[must_use]
+    pub fn up_with_disks(count: u16) -> Option<Self> {
+        Self::start_all(count, false, true)
+    }
+
+    fn start_all(count: u16, is_ipv6: bool, has_disks: bool) -> Option<Self> {
         let network = BridgedNetwork::create()?;
         let process = std::process::id();
         let byte = |number: u32| u8::try_from(number % 250).unwrap_or_default();
         let net = [byte(process), byte(process / 250 + u32::from(network.number))];
         let dir = tempfile::Builder::new().prefix("hcube-cluster-").tempdir();
         let dir = dir.unwrap_or_else(|error| panic!("no temporary directory: {error}"));
-        let mut cluster = Self { network, net, is_ipv6, peers: Vec::new(), client: http::client(), dir };
+        let mut cluster =
+            Self { network, net, is_ipv6, peers: Vec::new(), disks: Vec::new(), client: http::client(), dir };
         if !cluster.connect_host() {
             return None;
         }
@@ -63,6 +77,9 @@ impl NetnsCluster {
             if is_ipv6 {
                 let namespace = cluster.network.namespace(vertex);
                 assert!(ip(&["-n", &namespace, "addr", "del", "127.0.0.1/8", "dev", "lo"]), "no IPv4");
+            }
+            if has_disks {
+                cluster.disks.push(LoopDisk::mount(&cluster.path(&format!("disk-{vertex}"))));
             }
             let peer = cluster.start(vertex);
             cluster.peers.push(peer);
@@ -80,6 +97,32 @@ impl NetnsCluster {
     #[must_use]
     pub fn endpoint(&self, vertex: u16) -> String {
         format!("http://{}", self.socket(vertex, PORTS[0]))
+    }
+
+    /// Client URLs of all peers.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<String> {
+        self.vertices().map(|vertex| self.endpoint(vertex)).collect()
+    }
+
+    /// A command `hcube ...` with the endpoints of all peers.
+    #[must_use]
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        program::with_peers(&self.endpoints(), arguments)
+    }
+
+    #[must_use]
+    pub fn data_dir(&self, vertex: u16) -> std::path::PathBuf {
+        self.disks
+            .get(usize::from(vertex))
+            .map_or(self.dir.path(), LoopDisk::path)
+            .join(format!("data-{vertex}"))
+    }
+
+    /// Sends a GET request to the administration port.
+    pub fn admin_get(&self, vertex: u16, path: &str) -> Result<HttpResponse, String> {
+        let url = format!("http://{}{path}", self.socket(vertex, PORTS[2]));
+        HttpResponse::of(&self.client, self.client.get(url).bearer_auth(TOKEN))
     }
 
     /// Drops all packets from one peer to the other. TCP needs both directions, so all their connections break.
@@ -200,7 +243,7 @@ impl NetnsCluster {
             command.arg(option).arg(self.path(name));
         }
         // The bridge is the only network that these addresses are in.
-        command.arg("--insecure").arg("--data-dir").arg(self.path(&format!("data-{vertex}")));
+        command.arg("--insecure").arg("--data-dir").arg(self.data_dir(vertex));
         let log = std::fs::File::create(self.path(&format!("log-{vertex}")));
         let log = log.unwrap_or_else(|error| panic!("no log file: {error}"));
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
@@ -212,8 +255,7 @@ impl NetnsCluster {
         let founders: Vec<Value> = (0..count)
             .map(|vertex| {
                 let identity = eventually("a peer's identity", seconds(30), || {
-                    let request = self.client.get(admin(vertex, "/v1/identity")).bearer_auth(TOKEN);
-                    HttpResponse::of(&self.client, request).ok().filter(|response| response.status == 200)
+                    self.admin_get(vertex, "/v1/identity").ok().filter(|response| response.status == 200)
                 });
                 json!({
                     "incarnation": identity.json()["incarnation"],

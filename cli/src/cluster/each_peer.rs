@@ -47,6 +47,7 @@ pub async fn ask<T: Clone>(
         let vertex = peer_name::find(Cube::new(cluster.peers)?, text)?;
         cluster.members.retain(|member| member.vertex == vertex);
     }
+    let limit = TIMEOUT + client.proxy_delay();
     let ask_one = async |member: &MemberSummary| {
         if let Some((_, answer)) = known.as_ref().filter(|(label, _)| *label == member.label) {
             return Ok(answer.clone());
@@ -55,10 +56,10 @@ pub async fn ask<T: Clone>(
             return Err("it is down".to_owned());
         }
         let only = client.only_member(&member.client_address).map_err(|error| error.to_string())?;
-        match timeout(TIMEOUT, request(only)).await {
+        match timeout(limit, request(only)).await {
             Ok(Err(error)) if is_unknown_request(&error) => Err("its version of hcube is older".to_owned()),
             Ok(result) => result.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("it does not respond within {} s", TIMEOUT.as_secs())),
+            Err(_) => Err(format!("it does not respond within {} s", limit.as_secs())),
         }
     };
     let results: Vec<_> = stream::iter(&cluster.members).map(ask_one).buffered(CONCURRENCY).collect().await;

@@ -40,6 +40,8 @@ pub const LOST: &str = "hcube-lost";
 pub const HOLES: &str = "hcube-holes";
 /// In the response to a watch: how many offsets retention and purges have deleted. A client that continues sends that of its first response.
 pub const DELETED_OFFSETS: &str = "hcube-deleted-offsets";
+/// In a response: the links of this peer are failing, so another peer is probably faster.
+pub const ILL: &str = "hcube-ill";
 /// In a pull or a subscription: the zone of a reader that chooses its peer itself. The peer sends no redirect.
 pub const ZONE: &str = "hcube-zone";
 /// In a pull with `producer_time`: requests a last message header of this name wherever JSON would lose the order of the headers.

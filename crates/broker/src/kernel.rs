@@ -17,10 +17,12 @@ pub(crate) mod replicas;
 mod restart;
 pub mod start;
 pub(crate) mod step;
+mod vitals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::rng::Rng;
 
@@ -30,8 +32,8 @@ use self::context::Context;
 use self::environment::Environment;
 use self::notice::PeerNotice;
 use self::replicas::Replicas;
-use crate::Action;
 use crate::slot::DecisionTime;
+use crate::{Action, Frame};
 
 pub(crate) struct Kernel {
     pub env: Environment,
@@ -60,7 +62,12 @@ impl Kernel {
 
     pub fn tick(&mut self) {
         self.env.ticks += 1;
+        if self.env.vitals.tick(self.env.now.mono_ms) {
+            self.beat();
+        }
+        self.replicas.shards.set_overloaded(self.env.vitals.is_overloaded());
         self.replicas.shards.tick();
+        self.release_stalled_commits();
         self.suspect_leaders();
         self.replicas.update_freshness(&self.env);
         self.context().retry_parked(None);
@@ -76,13 +83,47 @@ impl Kernel {
         }
     }
 
+    /// Checks the disk and the links, and informs the other peers.
+    fn beat(&mut self) {
+        let Environment { meta, node: own, .. } = &self.env;
+        let placements = meta.shards().filter(|(_, placement)| placement.replica_on(*own).is_some());
+        let mut mates = BTreeSet::new();
+        mates.extend(placements.flat_map(|(_, placement)| placement.voting_nodes()));
+        mates.retain(|node| node != own && meta.members.contains_key(node));
+        for node in self.env.vitals.beat(self.env.now.mono_ms, mates, self.env.disk_full) {
+            self.env.links.remove(&node);
+            self.notices.push_back(PeerNotice::Silent(node));
+        }
+        self.send_pulses(None);
+    }
+
+    fn send_pulses(&mut self, only_to: Option<NodeId>) {
+        let pulses =
+            self.env.vitals.pulses(self.env.now.mono_ms, self.env.is_shutting_down || self.env.disk_full);
+        for (to, pulse) in pulses.filter(|(to, _)| only_to.is_none_or(|only| only == *to)) {
+            self.actions.push(Action::Send { to, frame: Frame::Pulse(pulse) });
+        }
+    }
+
+    /// Observes a frame, or with `None` a part of one.
+    pub fn heard(&mut self, from: NodeId, frame: Option<&Frame>) {
+        if let Some(level) = self.env.vitals.received(self.env.now.mono_ms, from, frame) {
+            self.env.links.insert(from, level);
+        }
+    }
+
     pub fn link_up(&mut self, node: NodeId, feature_level: u32) {
-        self.env.links.insert(node, feature_level);
+        let has_pulses = feature_level.min(self.env.config.feature_level) >= feature::PULSES;
+        if self.env.vitals.link_up(node, feature_level, has_pulses) {
+            self.env.links.insert(node, feature_level);
+        }
+        self.send_pulses(Some(node));
         self.env.clocks.link_up(node);
     }
 
     pub fn link_broke(&mut self, node: NodeId) {
         self.env.links.remove(&node);
+        self.env.vitals.link_down(node);
         self.broken_links.insert(node, self.env.ticks);
     }
 

@@ -36,6 +36,7 @@ pub use membership::force_recovery::recovered_in_epoch;
 pub use merge::MergePolicy;
 pub use peer::Peer;
 pub use peer::status::Status;
+pub use protocol::observations::{Illness, LinkQuality, Observations, ObservedPeer, Pulse};
 pub use protocol::watch::{
     LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
 };
@@ -147,6 +148,10 @@ pub enum Event {
     Deadline,
     /// A frame arrived. The link has authenticated the sender's cluster, node ID and incarnation.
     Frame { from: NodeId, frame: Frame },
+    /// A part of a large frame has arrived from this node.
+    Receiving(NodeId),
+    /// Events have been waiting for this peer ever since the last tick.
+    Busy,
     /// Frames can be sent to this node. `feature_level` is the newest level that the node supports.
     LinkUp { node: NodeId, feature_level: u32 },
     /// No frames can be sent to this node. Frames sent since the last `LinkUp` may be lost.

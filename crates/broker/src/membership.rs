@@ -12,17 +12,21 @@ mod reporter;
 mod slow_disk;
 pub(crate) mod steering;
 
+use std::collections::BTreeMap;
+
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::meta::{Change, MemberAddresses};
 
 use self::reporter::Reporter;
-use self::steering::best_successor;
+use self::steering::{best_successor, healthy_successor};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 
 /// Ticks after startup at which preferred leaders start an election in shards without a leader.
 const CAMPAIGN_TICKS: u64 = 3;
+/// Ticks between two attempts of an ill peer to transfer a leadership. A shard accepts no proposals during one.
+const HANDOVER_TICKS: u64 = 20;
 
 /// What every peer does about its own membership.
 #[derive(Debug, Default)]
@@ -30,6 +34,8 @@ pub(crate) struct OwnMembership {
     /// The addresses that the member list should have for this peer. `None` keeps those that it has.
     own_addresses: Option<MemberAddresses>,
     reporter: Reporter,
+    /// The ticks of the recent attempts.
+    handovers: BTreeMap<ShardId, u64>,
 }
 
 impl OwnMembership {
@@ -40,8 +46,27 @@ impl OwnMembership {
             } else if cx.env.ticks == CAMPAIGN_TICKS {
                 campaign_preferred(cx);
             }
+            if cx.env.vitals.illness().is_some() {
+                self.hand_over(cx);
+            }
             self.report_lost_replicas(cx);
             self.report_addresses(cx);
+        }
+    }
+
+    /// Passes all leaderships to healthy peers. That includes those that a stalled disk keeps from becoming ready.
+    fn hand_over(&mut self, cx: &mut Context<'_>) {
+        self.handovers.retain(|_, tick| cx.env.ticks < *tick + HANDOVER_TICKS);
+        for shard in
+            cx.replicas.shards.ids().filter(|shard| !self.handovers.contains_key(shard)).collect::<Vec<_>>()
+        {
+            if cx.replicas.leads(shard)
+                && !cx.replicas.shards.is_transferring(shard)
+                && let Some(successor) = healthy_successor(cx, shard)
+            {
+                cx.replicas.shards.transfer(shard, successor);
+                self.handovers.insert(shard, cx.env.ticks);
+            }
         }
     }
 

@@ -60,6 +60,8 @@ impl Peer {
             }
             Event::Deadline => {}
             Event::Frame { from, frame } => self.handle_frame(from, frame),
+            Event::Receiving(from) => kernel.heard(from, None),
+            Event::Busy => kernel.env.vitals.set_busy(),
             Event::LinkUp { node, feature_level } => kernel.link_up(node, feature_level),
             Event::LinkDown(node) => {
                 kernel.link_broke(node);
@@ -78,6 +80,7 @@ impl Peer {
                 transfer_leaderships(&mut kernel.context());
             }
             Event::Written { number, positions } => {
+                kernel.env.vitals.disk.finished(now.mono_ms, number);
                 let messages = kernel.replicas.shards.persisted(number, positions);
                 kernel.send_raft(messages);
                 parts.files.flushes.written(&mut kernel.context(), number);
@@ -136,6 +139,7 @@ impl Peer {
 
     fn handle_frame(&mut self, from: NodeId, frame: Frame) {
         let Self { kernel, parts } = self;
+        kernel.heard(from, Some(&frame));
         match frame {
             Frame::Raft(envelopes) => {
                 for envelope in envelopes {
@@ -149,6 +153,7 @@ impl Peer {
             Frame::Response(response) => {
                 parts.router.forwarded_response(&mut kernel.context(), from, response)
             }
+            Frame::Pulse(_) => {}
             Frame::Cancel(id) => kernel.context().cancel(Origin::Peer(from, id)),
             Frame::Clock { wall_ms } => kernel.env.clocks.received(kernel.env.now, from, wall_ms),
         }
@@ -195,6 +200,9 @@ impl Peer {
     fn process_ready(&mut self, ready: Ready) {
         self.kernel.send_raft(ready.messages);
         let write = ready.write.as_ref().map(|write| write.number);
+        if let Some(write) = &ready.write {
+            self.kernel.env.vitals.disk.started(self.kernel.env.now.mono_ms, write.number, write.sync);
+        }
         self.kernel.actions.extend(ready.write.map(Action::Write));
         ready.restored.into_iter().for_each(|restored| self.kernel.restored(restored));
         self.deliver_notices();

@@ -6,6 +6,7 @@ pub mod coordinator;
 pub mod frame;
 pub mod held;
 pub mod merge;
+pub(crate) mod observations;
 pub mod recovery;
 pub mod request;
 pub mod transaction;

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod coalesce;
+mod silence;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -52,7 +53,9 @@ impl Router {
                     self.coalescer.separate_polls(cx);
                 }
                 self.coalescer.expire_recent_responses(cx);
+                silence::release_clients(cx);
             }
+            PeerNotice::Silent(node) => self.link_silent(cx, node),
             PeerNotice::PollEnded { call, key: Some(key), .. } => self.coalescer.release(cx, key, call),
             _ => {}
         }
@@ -131,8 +134,12 @@ impl Router {
         }
         let placement = cx.env.meta.placement_of(shard)?;
         let voters: Vec<NodeId> = placement.voters.iter().map(|voter| voter.node).filter(is_other).collect();
-        if tries == 0 && placement.leader != cx.env.node {
-            return Some(placement.leader);
+        let is_well = |node: &NodeId| !cx.env.vitals.is_ill(*node) && !cx.env.vitals.is_silent(*node);
+        let mut candidates = [placement.leader].into_iter().chain(voters.iter().copied());
+        if tries == 0
+            && let Some(node) = candidates.find(|node| is_other(node) && is_well(node))
+        {
+            return Some(node);
         }
         (!voters.is_empty()).then(|| voters[tries as usize % voters.len()])
     }
@@ -169,8 +176,14 @@ impl Router {
         let usable = |vertex: Vertex| {
             cx.env.meta.member_at(vertex).is_some_and(|member| cx.env.links.contains_key(&member.node))
         };
-        let straight = self.routes.tree_hop(cx, to).filter(|hop| usable(*hop) && !call.path.contains(hop));
-        let hop = straight.or_else(|| cube.detour(cx.env.vertex, to, &call.path, usable))?;
+        let is_well = |vertex: Vertex| {
+            usable(vertex)
+                && cx.env.meta.member_at(vertex).is_some_and(|member| !cx.env.vitals.is_ill(member.node))
+        };
+        let straight = self.routes.tree_hop(cx, to).filter(|hop| is_well(*hop) && !call.path.contains(hop));
+        let hop = straight
+            .or_else(|| cube.detour(cx.env.vertex, to, &call.path, is_well))
+            .or_else(|| cube.detour(cx.env.vertex, to, &call.path, usable))?;
         cx.env.meta.member_at(hop).map(|member| member.node)
     }
 
@@ -258,6 +271,10 @@ impl Router {
         for origin in cx.calls.reads_of(node) {
             cx.cancel(origin);
         }
+        self.take_back_calls(cx, node);
+    }
+
+    fn take_back_calls(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.leader_hints.retain(|_, hint| *hint != node);
         for id in cx.calls.find_all(|call| call.state == CallState::Forwarded(node)) {
             if cx.calls[id].request.properties().retry_safe {
@@ -286,7 +303,8 @@ impl Router {
             max_bytes: pull.max_bytes,
             isolation: pull.isolation,
         };
-        cx.env.links.contains_key(&via).then_some((PollKey { target, params, from }, via))
+        let is_usable = cx.env.links.contains_key(&via) && (via == target || !cx.env.vitals.is_ill(via));
+        is_usable.then_some((PollKey { target, params, from }, via))
     }
 
     /// Handles a call whose deadline has come, or whose wait for another peer is over.
@@ -321,7 +339,7 @@ fn nearest_reader(cx: &Context<'_>, shard: ShardId) -> Option<NodeId> {
             .map(|member| (cube.distance(cx.env.vertex, member.vertex), member.vertex))
     };
     let others = placement.replicas().map(|replica| replica.node).filter(|node| *node != cx.env.node);
-    others.filter(|node| distance(node).is_some()).min_by_key(distance)
+    others.filter(|node| distance(node).is_some() && !cx.env.vitals.is_ill(*node)).min_by_key(distance)
 }
 
 fn send_request(cx: &mut Context<'_>, id: CallId, target: NodeId, via: NodeId) {

@@ -21,6 +21,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(3500);
 #[derive(Debug, Clone)]
 pub struct AdminPool {
     ports: Vec<(String, Admin)>,
+    timeout: Duration,
 }
 
 impl AdminPool {
@@ -30,9 +31,10 @@ impl AdminPool {
             let builder = ports.with_endpoints([endpoint.clone()]).builder()?.retry_timeout(RETRY_TIMEOUT);
             Ok((endpoint.clone(), Admin::from_builder(builder, token)?))
         };
+        let timeout = TIMEOUT + ports.proxy_delay();
         let ports = ports.endpoints.iter().map(client).collect::<anyhow::Result<Vec<_>>>()?;
         anyhow::ensure!(!ports.is_empty(), "no peer is running; start the hypercube with `hcube local up`");
-        Ok(Self { ports })
+        Ok(Self { ports, timeout })
     }
 
     /// Sends a request to one port after the other, until one succeeds or fails permanently. Ports of another
@@ -42,13 +44,13 @@ impl AdminPool {
     pub async fn call<T>(&self, request: impl AsyncFn(&Admin) -> Result<T, Error>) -> Result<T, Error> {
         let mut last = None;
         for (endpoint, admin) in &self.ports {
-            let error = match tokio::time::timeout(TIMEOUT, request(admin)).await {
+            let error = match tokio::time::timeout(self.timeout, request(admin)).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) if !error.is_retriable() && error.code() != Some(Code::WrongCluster) => {
                     return Err(error);
                 }
                 Ok(Err(error)) => error,
-                Err(_) => Error::Timeout { endpoint: endpoint.clone(), timeout: TIMEOUT },
+                Err(_) => Error::Timeout { endpoint: endpoint.clone(), timeout: self.timeout },
             };
             // Prefer a peer's own error to a connection error.
             if last.as_ref().is_none_or(|known: &Error| known.problem().is_none()) {

@@ -23,8 +23,8 @@ const PATIENT_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Connect timeout of the check whether any local peer runs.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Connect timeout through a proxy, which has to open a port-forward first.
-const PROXY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a proxy may need to open a port-forward.
+const PROXY_DELAY: Duration = Duration::from_secs(10);
 
 /// How clients connect to a hypercube.
 #[derive(Debug, Clone, Default)]
@@ -106,6 +106,11 @@ impl Connection {
         ))
     }
 
+    /// What its clients add to their timeouts. A timeout around their requests has to add it too.
+    pub fn proxy_delay(&self) -> Duration {
+        if self.proxy.is_some() { PROXY_DELAY } else { Duration::ZERO }
+    }
+
     /// Like [`Connection::client`], for commands that run for a long time: their requests survive the restart of peers.
     pub fn patient_client(&self) -> anyhow::Result<Client> {
         Ok(self.builder()?.retry_timeout(PATIENT_RETRY_TIMEOUT).build()?)
@@ -145,7 +150,7 @@ impl Connection {
             builder = builder.renewable_token(token.map_err(anyhow::Error::msg)?);
         }
         Ok(match &self.proxy {
-            Some(proxy) => builder.proxy(proxy.clone()).connect_timeout(PROXY_CONNECT_TIMEOUT),
+            Some(proxy) => builder.proxy(proxy.clone()).proxy_delay(PROXY_DELAY),
             None => builder,
         })
     }

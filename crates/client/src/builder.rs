@@ -111,7 +111,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the timeout for opening a connection. Defaults to 2 s.
+    /// Sets the timeout for opening a connection. Defaults to 2 s. A peer also has this long to respond to a probe, which it
+    /// receives after a second of silence. If no other peer responds either, it has 3 s more.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.http.connect_timeout = timeout;
@@ -173,6 +174,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets how long a proxy may need to open a connection, as for a port-forward of Kubernetes. This time is added to the
+    /// connect timeout, the request timeout, and a retry timeout that is not zero. Defaults to zero.
+    #[must_use]
+    pub fn proxy_delay(mut self, delay: Duration) -> Self {
+        self.config.proxy_delay = delay;
+        self
+    }
+
     /// Sends this token with each request, to loopback addresses even without TLS.
     pub(crate) fn admin_token(mut self, token: &str) -> Self {
         self.http.has_plain_token = true;
@@ -183,13 +192,19 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if there is no endpoint, if one is not an HTTP URL, or if the CA or the token is invalid.
-    pub fn build(self) -> Result<Client, Error> {
+    pub fn build(mut self) -> Result<Client, Error> {
         if self.endpoints.is_empty() {
             return Err(Error::InvalidArgument("a client needs at least one endpoint".into()));
         }
         self.endpoints.iter().try_for_each(check_endpoint)?;
         if self.http.has_plain_token {
             self.endpoints.iter().try_for_each(check_admin_endpoint)?;
+        }
+        let ClientConfig { request_timeout, retry_timeout, proxy_delay, .. } = &mut self.config;
+        for timeout in [&mut self.http.connect_timeout, request_timeout, retry_timeout] {
+            if !timeout.is_zero() {
+                *timeout = timeout.saturating_add(*proxy_delay);
+            }
         }
         let uses_tls = self.endpoints.iter().any(|endpoint| endpoint.scheme() == "https");
         let http = Arc::new(HttpClient::new(self.http, uses_tls)?);

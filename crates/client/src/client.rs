@@ -4,8 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hcube_api::cluster::Cluster;
-use hcube_api::paths;
+use hcube_api::{headers, paths};
 use reqwest::{Response, Url};
 use tokio::time::{Instant, timeout};
 
@@ -38,6 +39,8 @@ pub(crate) use pull::EncodedPull;
 pub use pull::Pulled;
 pub use topics::CreatedTopic;
 
+/// How often peers send something on an idle subscription. Probes would only add to that.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a new consumer or producer waits for the list of members.
 const FIRST_DISCOVERY_MAX: Duration = Duration::from_secs(1);
 
@@ -55,7 +58,7 @@ pub struct Client {
 #[derive(Debug)]
 pub(crate) struct ClientInner {
     pub(crate) http: Arc<HttpClient>,
-    pub(crate) directory: Directory,
+    pub(crate) directory: Arc<Directory>,
     pub(crate) liveness: Liveness,
     pub(crate) config: ClientConfig,
     pub(crate) streams: Streams,
@@ -64,10 +67,16 @@ pub(crate) struct ClientInner {
 impl Client {
     /// Creates a client from validated settings.
     pub(crate) fn connect(endpoints: &[Url], http: Arc<HttpClient>, config: ClientConfig) -> Self {
-        let directory = Directory::new(endpoints);
-        let liveness = Liveness::new(Arc::clone(&http));
+        let directory = Arc::new(Directory::new(endpoints));
+        let liveness = Liveness::new(Arc::clone(&http), Arc::clone(&directory));
         let streams = Streams::new(Arc::clone(&http));
         Self { inner: Arc::new(ClientInner { http, directory, liveness, config, streams }), zone: None }
+    }
+
+    /// The value of [`ClientBuilder::proxy_delay`](crate::ClientBuilder::proxy_delay). Add it to a timeout around a request.
+    #[must_use]
+    pub fn proxy_delay(&self) -> Duration {
+        self.inner.config.proxy_delay
     }
 
     /// Sends a request, with retries. The future is boxed, because each crate that awaits it would otherwise compile it again.
@@ -130,6 +139,18 @@ impl Client {
         result
     }
 
+    /// Reads the next part of a response that has no end of its own. `is_idle`: only a keep-alive is expected.
+    pub(crate) async fn next_chunk(
+        &self,
+        response: &mut Response,
+        endpoint: &EndpointUrl,
+        is_idle: bool,
+    ) -> Result<Option<Bytes>, Error> {
+        let chunk = async { response.chunk().await.map_err(|error| Error::from_transport(endpoint, &error)) };
+        let expected = if is_idle { KEEP_ALIVE_INTERVAL } else { Duration::ZERO };
+        self.inner.liveness.respond_after(endpoint, expected, self.inner.config.idle_timeout, chunk).await
+    }
+
     async fn send_and_read(
         &self,
         request: &ApiRequest,
@@ -147,6 +168,9 @@ impl Client {
             builder = builder.body(request.body.clone());
         }
         let response = builder.send().await.map_err(|error| Error::from_transport(endpoint, &error))?;
+        if response.headers().contains_key(headers::ILL) {
+            self.inner.directory.record_illness(endpoint, Instant::now());
+        }
         if response.status().is_success() {
             return Ok(response);
         }
@@ -204,8 +228,9 @@ impl Client {
         for endpoint in directory.candidates(None, Instant::now()) {
             // `execute_once` would start another discovery.
             let response = self.send_and_read(&request, &endpoint);
-            let response = timeout(self.inner.config.request_timeout, response).await;
-            let Ok(Ok(response)) = response else { continue };
+            let response =
+                self.inner.liveness.respond(&endpoint, self.inner.config.request_timeout, response).await;
+            let Ok(response) = response else { continue };
             match response.json::<Cluster>() {
                 Ok(cluster) => return directory.set_members(&cluster),
                 Err(error) => tracing::debug!(%error, "invalid list of members"),

@@ -14,6 +14,8 @@ pub(crate) struct ClientConfig {
     pub(crate) retry_timeout: Duration,
     /// Maximum time without data before a subscription reconnects.
     pub(crate) idle_timeout: Duration,
+    /// See [`crate::ClientBuilder::proxy_delay`].
+    pub(crate) proxy_delay: Duration,
     pub(crate) discover_members: bool,
     pub(crate) observer: Option<RetryObserver>,
 }
@@ -36,6 +38,7 @@ impl Default for ClientConfig {
             request_timeout: Duration::from_secs(12),
             retry_timeout: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(10),
+            proxy_delay: Duration::ZERO,
             discover_members: true,
             observer: None,
         }

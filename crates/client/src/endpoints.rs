@@ -19,6 +19,8 @@ pub(crate) type EndpointUrl = Arc<str>;
 const SUSPENSION: Duration = Duration::from_secs(2);
 /// Time after a failed TLS handshake during which a peer is tried last. Its certificate rarely becomes valid by itself.
 const UNTRUSTED_SUSPENSION: Duration = Duration::from_secs(60);
+/// How often the client tries to leave a peer that reports an illness. It may not be able to reach the others.
+const LEAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of consumer groups whose leaders are remembered.
 const GROUPS_MAX: usize = 1_000;
 /// Minimum time between two discoveries.
@@ -41,6 +43,8 @@ struct DirectoryState {
     members: BTreeMap<Vertex, EndpointUrl>,
     zones: BTreeMap<Vertex, String>,
     suspended: BTreeMap<EndpointUrl, Instant>,
+    /// When the client has begun to leave these ill peers.
+    left: BTreeMap<EndpointUrl, Instant>,
     /// The last peer that responded. It is tried first, which reuses its connections.
     current: Option<EndpointUrl>,
     discovered_at: Option<Instant>,
@@ -65,7 +69,9 @@ impl Directory {
             preferred.into_iter().chain(&state.current).chain(&self.seeds).chain(state.members.values());
         let (mut healthy, mut failed): (Vec<EndpointUrl>, Vec<EndpointUrl>) = (Vec::new(), Vec::new());
         for endpoint in all {
-            let list = if state.suspended.contains_key(endpoint) { &mut failed } else { &mut healthy };
+            let is_left = state.left.get(endpoint).is_some_and(|at| now < *at + SUSPENSION);
+            let list =
+                if state.suspended.contains_key(endpoint) || is_left { &mut failed } else { &mut healthy };
             if !list.contains(endpoint) {
                 list.push(endpoint.clone());
             }
@@ -81,6 +87,13 @@ impl Directory {
         if make_current {
             state.current = Some(endpoint.clone());
         }
+    }
+
+    /// Records that a peer responds, but recommends the others.
+    pub(crate) fn record_illness(&self, endpoint: &EndpointUrl, now: Instant) {
+        let left = &mut self.state().left;
+        left.retain(|_, at| now < *at + LEAVE_INTERVAL);
+        left.entry(endpoint.clone()).or_insert(now);
     }
 
     /// Records that a peer failed.
@@ -219,6 +232,17 @@ pub(crate) mod tests {
         let untrusted = Error::Tls { endpoint: a.to_string(), reason: "unknown CA".into() };
         directory.record_failure(&a, &untrusted, now);
         assert_eq!(order(&directory, None, now + SUSPENSION), ["b:2", "[::1]:3", "a:1"]);
+    }
+
+    #[test]
+    fn an_ill_peer_comes_last_now_and_then() {
+        let (directory, now) = (directory(), Instant::now());
+        let a: EndpointUrl = "http://a:1".into();
+        for (at, first) in [(now, "b:2"), (now + SUSPENSION, "a:1"), (now + LEAVE_INTERVAL, "b:2")] {
+            directory.record_illness(&a, at);
+            directory.record_success(&a, true);
+            assert_eq!(order(&directory, Some(0), at)[0], first);
+        }
     }
 
     #[test]

@@ -57,6 +57,7 @@ pub(crate) enum CaSetting {
 pub(crate) struct HttpClient {
     client: HttpClientSource,
     token: Option<BearerToken>,
+    pub(crate) connect_timeout: Duration,
     has_plain_token: bool,
 }
 
@@ -71,7 +72,7 @@ impl HttpClient {
     /// Reads the files in the settings. Without TLS the certificate authorities are not loaded.
     pub(crate) fn new(settings: HttpSettings, uses_tls: bool) -> Result<Self, Error> {
         let token = settings.token.clone().map(TokenSetting::open).transpose()?;
-        let has_plain_token = settings.has_plain_token;
+        let HttpSettings { has_plain_token, connect_timeout, .. } = settings;
         let client = match settings.ca.clone() {
             _ if !uses_tls => {
                 HttpClientSource::Fixed(settings.build(hcube_tls::client_config_without_authorities())?)
@@ -83,7 +84,7 @@ impl HttpClient {
                 HttpClientSource::CaFile(WatchedFile::open(source, Box::new(build))?)
             }
         };
-        Ok(Self { client, token, has_plain_token })
+        Ok(Self { client, token, connect_timeout, has_plain_token })
     }
 
     /// Begins a request to a peer. `target` is its path and query.

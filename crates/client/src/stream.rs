@@ -149,7 +149,7 @@ impl PendingResult {
         let result = tokio::select! {
             biased;
             result = timeout(result_timeout, self.result) => result,
-            silence = liveness.silence(&self.endpoint) => {
+            silence = liveness.silence(&self.endpoint, Duration::ZERO) => {
                 self.stream.task.abort();
                 return Err(StreamError::Failed(silence));
             }

@@ -9,7 +9,6 @@ use hcube_api::{Problem, headers, media, paths};
 use hcube_core::topic::Name;
 use reqwest::Response;
 use reqwest::header::HeaderValue;
-use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::endpoints::EndpointUrl;
@@ -113,16 +112,11 @@ impl Watch {
         let invalid = |reason: String| Error::InvalidResponse { endpoint: endpoint.to_string(), reason };
         loop {
             let Some(ServerSentEvent { event, data, id }) = self.events.pop_front() else {
-                let idle = self.client.inner.config.idle_timeout;
-                let chunk = timeout(idle, response.chunk())
-                    .await
-                    .map_err(|_| Error::Timeout { endpoint: endpoint.to_string(), timeout: idle })?;
                 let ended = || Error::Disconnected {
                     endpoint: endpoint.to_string(),
                     reason: "the peer ended the watch".to_owned(),
                 };
-                let chunk =
-                    chunk.map_err(|error| Error::from_transport(endpoint, &error))?.ok_or_else(ended)?;
+                let chunk = self.client.next_chunk(response, endpoint, true).await?.ok_or_else(ended)?;
                 self.events = decoder.push(&chunk).map_err(|error| invalid(error.to_string()))?.into();
                 continue;
             };

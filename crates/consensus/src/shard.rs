@@ -4,6 +4,7 @@ mod coalesce;
 mod commits;
 mod force;
 mod membership;
+mod overload;
 mod snapshots;
 mod start;
 mod suspect_leader;
@@ -103,10 +104,13 @@ impl Shard {
         shard
     }
 
-    pub fn tick(&mut self, snapshot_ticks: u64) {
+    pub fn tick(&mut self, snapshot_ticks: u64, is_overloaded: bool) {
         self.ticks += 1;
         self.commits.write_soon();
         if self.leads() || self.can_campaign() {
+            if is_overloaded {
+                self.stretch_timeout();
+            }
             self.raw.tick();
         }
         self.fail_stuck_snapshots(snapshot_ticks);
@@ -196,6 +200,10 @@ impl Shard {
 
     pub fn commit(&self) -> u64 {
         self.raw.raft.raft_log.committed
+    }
+
+    pub fn committed_term(&self, index: u64) -> Option<u64> {
+        self.raw.raft.raft_log.term(index).ok().filter(|term| *term > 0 && index <= self.commit())
     }
 
     pub fn set_nodes(&mut self, nodes: BTreeMap<ReplicaId, NodeId>) {

@@ -28,6 +28,7 @@ pub struct Shards {
     last_token: u64,
     /// Shards whose followers have not received the latest commit index.
     unsent_commits: BTreeSet<ShardId>,
+    is_overloaded: bool,
     rng: Rng,
 }
 
@@ -43,6 +44,7 @@ impl Shards {
             next_write: 1,
             last_token: 0,
             unsent_commits: BTreeSet::new(),
+            is_overloaded: false,
             rng: Rng::new(seed),
         }
     }
@@ -113,12 +115,18 @@ impl Shards {
         self.shards.keys().copied()
     }
 
+    /// Under overload, election timeouts are about four times as long.
+    pub fn set_overloaded(&mut self, is_overloaded: bool) {
+        self.is_overloaded = is_overloaded;
+    }
+
     /// Advances the time of all shards by one tick.
     pub fn tick(&mut self) {
         let ids: Vec<_> = self.shards.keys().copied().collect();
         let snapshot_ticks = self.config.snapshot_ticks;
+        let is_overloaded = self.is_overloaded;
         for id in ids {
-            self.with(id, |shard| shard.tick(snapshot_ticks));
+            self.with(id, |shard| shard.tick(snapshot_ticks, is_overloaded));
         }
     }
 
@@ -283,6 +291,11 @@ impl Shards {
     /// Term of the last entry, or of the base if there are no entries.
     pub fn last_term(&self, shard: ShardId) -> Option<u64> {
         Some(self.shards.get(&shard)?.last_term())
+    }
+
+    /// Term of an entry that is known to be committed. The local disk may not have it yet.
+    pub fn committed_term(&self, shard: ShardId, index: u64) -> Option<u64> {
+        self.shards.get(&shard)?.committed_term(index)
     }
 
     /// Position of an entry in the log, or `None` if it is not written yet.

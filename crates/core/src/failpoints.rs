@@ -119,6 +119,16 @@ pub enum Failpoint {
     TimeoutKeepsEpoch,
     /// A repeated end of a transaction is refused after the epoch has changed.
     PreviousProducerForgotten,
+    /// A link counts as working until it is closed.
+    SilenceIgnored,
+    /// Leaderships return to a peer that is still ill.
+    IllPeerElected,
+    /// A slow disk makes its peer ill even if all disks are slow.
+    DisksNotCompared,
+    /// Overloaded peers keep their election timeouts.
+    OverloadIgnored,
+    /// A former leader with a stalled disk acknowledges entries that are not committed.
+    StalledEntriesAcknowledged,
     /// A move by load is judged by the last minutes alone.
     EarlierLoadIgnored,
     /// An erasure leaves the old log segments that sorted files pin.
@@ -133,7 +143,7 @@ pub enum Failpoint {
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 66] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -192,6 +202,11 @@ impl Failpoint {
         Self::PreviousProducerForgotten,
         Self::CommitDuringPause,
         Self::ReplacedOffsetsCommitted,
+        Self::SilenceIgnored,
+        Self::IllPeerElected,
+        Self::DisksNotCompared,
+        Self::OverloadIgnored,
+        Self::StalledEntriesAcknowledged,
         Self::EarlierLoadIgnored,
         Self::PinnedSegmentsNotErased,
         Self::LateAbortForgotten,

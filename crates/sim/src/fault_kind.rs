@@ -15,7 +15,7 @@ pub enum FaultKind {
     Isolation,
     /// A machine is suspended for a while.
     Pause,
-    /// A disk is slow.
+    /// A disk is slow, or hangs.
     SlowDisk,
     /// A disk is full.
     FullDisk,

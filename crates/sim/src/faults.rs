@@ -51,6 +51,7 @@ fn inject_fault(sim: &mut Simulation, admin: &mut Administrator, fault: FaultKin
         }
         FaultKind::Isolation => sim.network.isolate(at, sim.machines.len()),
         FaultKind::Pause => sim.machines[at].paused = true,
+        FaultKind::SlowDisk if once_in(&mut sim.streams.faults, 3) => sim.hung_disk = Some(at),
         FaultKind::SlowDisk => sim.machines[at].disk_latency_us = 2_000 + sim.streams.faults.below(200_000),
         FaultKind::FullDisk => {
             let room = sim.streams.faults.below(100_000);
@@ -138,6 +139,7 @@ fn repair(sim: &mut Simulation) {
             at.into_iter().for_each(|at| sim.network.repair_machine(at));
         }
         _ => {
+            sim.hung_disk = None;
             for machine in &mut sim.machines {
                 machine.disk_latency_us = 2_000;
                 machine.disk.set_capacity(None);

@@ -82,6 +82,21 @@ impl InjectedBug {
         )
     }
 
+    /// Whether the bug only shows in a run that checks delays and elections.
+    pub fn needs_ill_peer(self) -> bool {
+        use Failpoint as F;
+        matches!(
+            self.failpoint(),
+            Some(
+                F::SilenceIgnored
+                    | F::IllPeerElected
+                    | F::DisksNotCompared
+                    | F::OverloadIgnored
+                    | F::StalledEntriesAcknowledged
+            )
+        )
+    }
+
     /// Whether the bug only shows when leaders move by load.
     pub fn needs_load(self) -> bool {
         self.failpoint() == Some(Failpoint::EarlierLoadIgnored)

@@ -4,6 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::rng::Rng;
 
+/// A node closes a link after this many microseconds without data.
+const LINK_TIMEOUT_US: u64 = 4_000_000;
+/// TCP repeats a packet after this time.
+const RETRANSMISSION_US: u64 = 200_000;
+const PACKET_BYTES: usize = 1_400;
+
 /// State of the network.
 pub(crate) struct SimNetwork {
     rng: Rng,
@@ -18,6 +24,14 @@ pub(crate) struct SimNetwork {
     pub delay_us: u64,
     /// Arrival time of the last request or response on each connection, in microseconds.
     arrived_us: BTreeMap<(usize, usize), u64>,
+    /// Whether a broken link is always noticed as late as by a node.
+    pub has_real_timeout: bool,
+    /// The machine that loses some of the packets that are sent to it.
+    pub lossy_machine: Option<usize>,
+    /// The machine that loses all large ones.
+    small_mtu_machine: Option<usize>,
+    /// Until when each connection waits for a lost packet.
+    held_until_us: BTreeMap<(usize, usize), u64>,
     pub lost: u64,
     pub repeated: u64,
 }
@@ -32,6 +46,10 @@ impl SimNetwork {
             duplication: 0,
             delay_us: 1_000,
             arrived_us: BTreeMap::new(),
+            has_real_timeout: false,
+            lossy_machine: None,
+            small_mtu_machine: None,
+            held_until_us: BTreeMap::new(),
             lost: 0,
             repeated: 0,
         }
@@ -62,6 +80,27 @@ impl SimNetwork {
         Some(arrives_us - now_us)
     }
 
+    /// How long a frame waits behind lost packets. One that can never arrive cuts its connection.
+    pub fn hold_up(&mut self, from: usize, to: usize, bytes: usize, now_us: u64) -> u64 {
+        if self.small_mtu_machine == Some(to) && bytes > PACKET_BYTES && self.cut.insert((from, to)) {
+            self.held_until_us.insert((from, to), now_us + LINK_TIMEOUT_US + 2 * RETRANSMISSION_US);
+        }
+        if self.lossy_machine != Some(to) {
+            return 0;
+        }
+        let until_us = self.held_until_us.entry((from, to)).or_default();
+        if *until_us <= now_us && self.rng.below(4) == 0 {
+            *until_us = now_us + RETRANSMISSION_US * if self.rng.below(4) == 0 { 3 } else { 1 };
+        }
+        until_us.saturating_sub(now_us)
+    }
+
+    /// Call it again and again: it also replaces the connections that have timed out.
+    pub fn lose_large_packets(&mut self, at: usize, now_us: u64) {
+        self.small_mtu_machine = Some(at);
+        self.cut.retain(|pair| self.held_until_us.get(pair).is_none_or(|until_us| now_us < *until_us));
+    }
+
     fn loses(&mut self, from: usize, to: usize) -> bool {
         let loses = self.is_cut(from, to) || self.rng.below(1000) < self.loss;
         self.lost += u64::from(loses);
@@ -76,7 +115,7 @@ impl SimNetwork {
 
     /// Time until one end notices that a link is broken.
     pub fn detection_delay_us(&mut self) -> u64 {
-        self.rng.below(2_000_000)
+        if self.has_real_timeout { LINK_TIMEOUT_US } else { self.rng.below(2_000_000) }
     }
 
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -123,6 +162,8 @@ impl SimNetwork {
     /// Ends all faults.
     pub fn heal(&mut self) {
         (self.loss, self.duplication, self.delay_us) = (0, 0, 1_000);
+        self.lossy_machine = None;
+        self.small_mtu_machine = None;
         self.repair();
     }
 }

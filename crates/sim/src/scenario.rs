@@ -2,6 +2,7 @@
 
 mod absence;
 mod compacted;
+mod ill_peer;
 mod single_topic;
 mod transactional;
 
@@ -26,6 +27,7 @@ use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
 pub use compacted::run_compacted;
+pub use ill_peer::run_with_ill_peer;
 pub use transactional::run_transactional;
 
 /// Parameters of a run.

@@ -98,6 +98,8 @@ pub(crate) struct Simulation {
     pub replies: BTreeMap<RequestId, Reply>,
     /// Whether pinned segments count as well used. With the small batches of a simulation, they hardly ever are.
     pub keeps_pinned_segments: bool,
+    /// The machine whose writes do not complete.
+    pub hung_disk: Option<usize>,
     /// The responses to watches.
     pub watched: Vec<(RequestId, Vec<LocalRecords>)>,
     /// How often each machine sent each batch to each node.
@@ -130,6 +132,7 @@ impl Simulation {
             ever_linked: BTreeSet::new(),
             replies: BTreeMap::new(),
             keeps_pinned_segments: false,
+            hung_disk: None,
             watched: Vec::new(),
             #[cfg(test)]
             sent_batches: BTreeMap::new(),
@@ -342,6 +345,7 @@ impl Simulation {
             ScheduledEvent::Deliver { from, bytes } => self.receive_frame(at, from, bytes),
             ScheduledEvent::Invitation(bytes) => self.handle_invitation(at, bytes),
             ScheduledEvent::StartWrites => self.start_writes(at),
+            ScheduledEvent::CompleteWrites if self.hung_disk == Some(at) => self.schedule(at, TICK_US, event),
             ScheduledEvent::CompleteWrites => self.complete_writes(at),
             ScheduledEvent::CheckFullDisk => self.check_full_disk(at),
             ScheduledEvent::Storage(job) => self.run_job(at, job),
@@ -388,6 +392,7 @@ impl Simulation {
     /// Ends all faults of network, disks and clocks.
     pub fn heal(&mut self) {
         self.network.heal();
+        self.hung_disk = None;
         for at in 0..self.machines.len() {
             self.machines[at].paused = false;
             self.machines[at].clock_offset_ms = 0;

@@ -37,6 +37,8 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
         enable(bug.and_then(InjectedBug::failpoint));
         if scenario_of.needs_transactions() {
             run_transactional(&scenario).trace
+        } else if scenario_of.needs_ill_peer() {
+            hcube_sim::run_with_ill_peer(&scenario)
         } else if scenario_of.needs_load() {
             hcube_sim::run_balanced(&scenario)
         } else if scenario_of.needs_compaction() {

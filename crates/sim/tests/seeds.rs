@@ -200,6 +200,12 @@ fn transactions_are_atomic_under_all_faults() {
 }
 
 #[test]
+fn ill_peers_are_taken_out_of_the_way() {
+    let delays = run_all(seeds().div_ceil(10), hcube_sim::run_with_ill_peer);
+    println!("ill peers: {} seeds", delays.len());
+}
+
+#[test]
 fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);

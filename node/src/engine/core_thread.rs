@@ -64,6 +64,8 @@ pub(super) struct Core {
     tick: Duration,
     next_tick: Instant,
     inputs: CoreReceiver,
+    /// Whether the inputs have run out since the last tick.
+    was_idle: bool,
     /// Events from actions that the core executed itself.
     internal_events: VecDeque<Event>,
     outputs: Outputs,
@@ -106,6 +108,7 @@ impl Core {
             tick,
             next_tick: status_updated + tick,
             inputs,
+            was_idle: true,
             internal_events: VecDeque::new(),
             outputs,
             replies: BTreeMap::new(),
@@ -175,7 +178,11 @@ impl Core {
             }
         }
         let now = Instant::now();
+        self.was_idle = self.was_idle || self.inputs.is_empty();
         if now >= self.next_tick {
+            if !std::mem::take(&mut self.was_idle) {
+                self.handle_event(Event::Busy);
+            }
             // After a suspension, run one tick instead of all that were missed.
             self.next_tick = (self.next_tick + self.tick).max(now);
             self.handle_event(Event::Tick);
@@ -298,6 +305,13 @@ impl Core {
         self.outputs.metrics.update(&status);
         self.warn_about_clock(status.clock_offset_ms);
         self.warn_about_slot_times(status.slots_ahead_ms);
+        match status.observations.illness {
+            illness if illness == self.status.borrow().observations.illness => {}
+            Some(cause) => {
+                tracing::warn!(?cause, "this peer is ill and leaves its work to others; run `hcube doctor`")
+            }
+            None => tracing::info!("this peer has recovered"),
+        }
         self.status.send_replace(status);
         self.status_updated = now;
         self.status_is_stale = false;

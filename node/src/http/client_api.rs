@@ -60,12 +60,15 @@ pub(super) async fn serve(
     state.count_request(record.label);
     state.software.set(request.headers().get(http::header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()));
     let mut caller = None;
-    let response = match respond(app, connection, endpoint, request, &mut caller).await {
+    let mut response = match respond(app, connection, endpoint, request, &mut caller).await {
         Ok(response) if is_head => without_body(response),
         Ok(response) => response,
         Err(ServeError::Problem(problem)) => response::problem(&problem),
         Err(ServeError::Disconnect) => return Err(ServeError::Disconnect),
     };
+    if app.service.node.handle().is_some_and(|handle| handle.has_bad_links()) {
+        response::set(&mut response, http::HeaderName::from_static(hcube_api::headers::ILL), "links");
+    }
     record.ended(&app.service, caller.as_deref(), response.status(), began);
     Ok(response)
 }

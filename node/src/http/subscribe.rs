@@ -18,7 +18,7 @@ use hcube_core::meta::Meta;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue};
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::body::{Body, Response};
 use super::context::RequestContext;
@@ -27,7 +27,7 @@ use super::{response, zone};
 use crate::service::Service;
 use crate::service::access::caller::SUBSCRIBE;
 use crate::service::cluster::phase::closed;
-use crate::service::error::{holes_unsupported, not_ready, shutting_down, unknown_topic};
+use crate::service::error::{holes_unsupported, ill, not_ready, shutting_down, unknown_topic};
 use crate::service::reads::keys::watch::WatchState;
 use crate::service::reads::reader::TopicReader;
 use crate::service::reads::subscription::{
@@ -35,6 +35,8 @@ use crate::service::reads::subscription::{
 };
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+/// An ill peer serves a subscription for this long, because its client may have no other peer.
+const ILL_SERVICE: Duration = Duration::from_secs(5);
 /// The pause before a watch continues to build an index.
 const INDEXING_PAUSE: Duration = Duration::from_millis(100);
 /// The capacity of the channel for encoded buffers, which the client reads.
@@ -170,6 +172,7 @@ impl Subscription {
         let broker = self.reader.broker.clone();
         let mut revoked = std::pin::pin!(broker.revoked(SUBSCRIBE, &topic));
         let mut cut_off = std::pin::pin!(zone::cut_off(&broker));
+        let began = Instant::now();
         let mut phases = self.service.phases.clone();
         let mut reads = std::pin::pin!(reads.fuse());
         loop {
@@ -179,37 +182,38 @@ impl Subscription {
                 chunks.poll_recv(context)
             });
             tokio::select! {
-                chunk = next_chunk => match chunk {
-                    Some(Ok(chunk)) => {
-                        if let Err(problem) = self.send(&chunk).await? {
-                            return Ok(problem);
+                            chunk = next_chunk => match chunk {
+                                Some(Ok(chunk)) => {
+                                    if let Err(problem) = self.send(&chunk).await? {
+                                        return Ok(problem);
+                                    }
+                                    self.send_caught_up().await?;
+            if handle.has_bad_links() && self.reader.replica.is_none() && began.elapsed() >= ILL_SERVICE { return Ok(ill()); }
+                                    // A watch may have sent nothing.
+                                    if self.watch.is_none() {
+                                        keep_alive.reset();
+                                    }
+                                }
+                                Some(Err(problem)) => return Ok(problem),
+                                None => return Ok(shutting_down()),
+                            },
+                            _tick = keep_alive.tick() => {
+                                self.sender.send(self.keep_alive()).await.map_err(|_| Disconnected)?;
+                                if let Err(problem) = self.send_expired().await? {
+                                    return Ok(problem);
+                                }
+                            }
+                            problem = &mut revoked => return Ok(problem),
+                            problem = &mut cut_off, if self.reader.may_lag => return Ok(problem),
+                            meta = &mut changed => return Ok(match meta {
+                                Some(meta) if meta.topic_by_id(topic.id).is_some() => {
+                                    not_ready("the topic has received partitions; connect again to read them as well")
+                                }
+                                Some(_) => unknown_topic(&topic.name),
+                                None => shutting_down(),
+                            }),
+                            () = closed(&mut phases) => return Ok(shutting_down()),
                         }
-                        self.send_caught_up().await?;
-                        // A watch may have sent nothing.
-                        if self.watch.is_none() {
-                            keep_alive.reset();
-                        }
-                    }
-                    Some(Err(problem)) => return Ok(problem),
-                    None => return Ok(shutting_down()),
-                },
-                _tick = keep_alive.tick() => {
-                    self.sender.send(self.keep_alive()).await.map_err(|_| Disconnected)?;
-                    if let Err(problem) = self.send_expired().await? {
-                        return Ok(problem);
-                    }
-                }
-                problem = &mut revoked => return Ok(problem),
-                problem = &mut cut_off, if self.reader.may_lag => return Ok(problem),
-                meta = &mut changed => return Ok(match meta {
-                    Some(meta) if meta.topic_by_id(topic.id).is_some() => {
-                        not_ready("the topic has received partitions; connect again to read them as well")
-                    }
-                    Some(_) => unknown_topic(&topic.name),
-                    None => shutting_down(),
-                }),
-                () = closed(&mut phases) => return Ok(shutting_down()),
-            }
         }
     }
 

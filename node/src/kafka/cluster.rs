@@ -76,7 +76,7 @@ impl<'c> Brokers<'c> {
         let view = context.broker.view();
         let shared = context.shared_address.as_deref();
         let mut down = BTreeSet::new();
-        let is_isolated = context.broker.is_isolated();
+        let is_isolated = context.broker.is_isolated() || context.broker.handle.has_bad_links();
         // The clients of an isolated peer need the addresses of the others.
         if shared.is_none() && !is_isolated {
             let states = MemberStates::new(&view);
@@ -112,7 +112,18 @@ impl<'c> Brokers<'c> {
         let replicas = replicas.filter(|node| !self.is_isolated || *node != status.node);
         let up = known.into_iter().chain(replicas).filter(|node| !self.down.contains(node));
         let members = up.filter_map(|node| meta.members.get(&node));
-        let first = members.min_by_key(|member| member.status == NodeStatus::Draining);
+        // An ill peer serves only what it leads.
+        let seen = &status.observations;
+        let refuses = |node| {
+            let illness = if node == status.node {
+                seen.illness
+            } else {
+                seen.peers.get(&node).and_then(|peer| peer.illness)
+            };
+            illness.is_some() && Some(node) != if node == status.node { local } else { known }
+        };
+        let first =
+            members.min_by_key(|member| (refuses(member.node), member.status == NodeStatus::Draining));
         self.id_of(first.map_or(status.node, |member| member.node)).unwrap_or_default()
     }
 }

@@ -24,6 +24,7 @@ use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
+use super::redirect::ClientRedirects;
 use super::request::{
     ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
 };
@@ -102,10 +103,11 @@ impl KafkaConnection {
     ) -> io::Result<()> {
         let (mut reader, mut writer) = tokio::io::split(socket);
         let mut frames = FrameBuffer::default();
+        let redirects = ClientRedirects::new(self.shared_address.is_some());
         let shared = &Shared {
             login: KafkaLogin::new(&self.service, &self.client),
             throttle: Throttle::new(&self.client.limits.rates),
-            producer: ProducerConnection::new(),
+            producer: ProducerConnection::new(redirects),
             consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),
@@ -227,6 +229,7 @@ impl KafkaConnection {
             client_id: std::mem::take(&mut request.client_id),
             shared_address: self.shared_address.clone(),
             presence: Arc::clone(presence),
+            redirects: producer.redirects.clone(),
         };
         request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {

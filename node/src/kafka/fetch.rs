@@ -80,6 +80,7 @@ async fn plan<'c>(
 ) -> (FetchReader<'c>, Vec<Option<FetchedPartition>>) {
     let isolation = transactions::isolation(&context.broker, request.isolation_level);
     let replicas = ReplicaChoice::new(context, request.rack_id.as_str());
+    let status = context.broker.handle.status();
     let count = session.topics.iter().map(|topic| topic.partitions.len()).sum();
     let mut topics = Vec::new();
     let mut positions = Vec::with_capacity(count);
@@ -99,6 +100,10 @@ async fn plan<'c>(
                 Ok(partition) => {
                     let preferred = replicas.preferred(&topic, partition);
                     if preferred.is_none() {
+                        if let Err(problem) = context.redirects.check(&status, &topic, partition, true) {
+                            decided.push(Some(FetchedPartition::Failed(read_code(&problem))));
+                            continue;
+                        }
                         let offset = u64::try_from(wanted.offset).unwrap_or(u64::MAX);
                         positions.push(FetchPosition {
                             topic: topics.len(),

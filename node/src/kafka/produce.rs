@@ -24,6 +24,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{self, KafkaError};
 use super::names::{TopicKey, existing_partition};
+use super::redirect::ClientRedirects;
 use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
 use super::validate::{parse_batch, validate};
@@ -37,6 +38,7 @@ pub(super) struct ProducerConnection {
     appender: OrderedAppender,
     open_batches: Arc<Mutex<OpenBatches<(Name, i32)>>>,
     opened: Instant,
+    pub redirects: ClientRedirects,
 }
 
 /// The batches of a request, which are on their way to their leaders.
@@ -82,8 +84,13 @@ impl Transactional<'_> {
 }
 
 impl ProducerConnection {
-    pub fn new() -> Self {
-        Self { appender: OrderedAppender::new(), open_batches: Arc::default(), opened: Instant::now() }
+    pub fn new(redirects: ClientRedirects) -> Self {
+        Self {
+            appender: OrderedAppender::new(),
+            open_batches: Arc::default(),
+            opened: Instant::now(),
+            redirects,
+        }
     }
 
     /// Decodes a request, and sends its batches to the core. The next request of the connection must wait until that is done.
@@ -184,6 +191,7 @@ impl ProducerConnection {
         transactional: Transactional<'_>,
     ) -> Result<impl Future<Output = PartitionProduceResponse> + use<>, KafkaError> {
         let partition = existing_partition(topic, index)?;
+        self.redirects.check(&broker.handle.status(), topic, partition, producer.id != ProducerId::NONE)?;
         // With KIP-890, each transaction begins at sequence 0, and its producer does not expire.
         let may_begin = is_earliest && !(sent.is_transactional() && transactional.joins);
         let transaction = transactional.of(broker, topic, &sent).await?;

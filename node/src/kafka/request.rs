@@ -17,6 +17,7 @@ use kacrab_protocol::version::{request_header_version, response_header_version};
 
 use super::frame::frame;
 use super::outcome::{KafkaOutcome, KafkaResponse};
+use super::redirect::ClientRedirects;
 use crate::service::Service;
 use crate::service::access::audit::{AuditOutcome, AuditedRequest};
 use crate::service::access::caller::Caller;
@@ -105,6 +106,7 @@ pub(super) struct KafkaContext {
     /// Only for clients that cannot reach each peer at an address of its own. They see a single broker at this one.
     pub shared_address: Option<Arc<SharedAddress>>,
     pub presence: Arc<ClientPresence>,
+    pub redirects: ClientRedirects,
 }
 
 /// Whether the client of a connection still waits for its responses.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hcube_broker::Frame;
 use hcube_broker::address_book;
 use hcube_broker::start::Invitation;
+use hcube_broker::{Event, Frame};
 use hcube_core::codec::DecodeError;
 use hcube_core::feature;
 use hcube_core::ids::{Incarnation, NodeId};
@@ -18,7 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::{error::Elapsed, timeout};
+use tokio::time::{Instant, error::Elapsed, timeout};
 use tokio_io_timeout::TimeoutReader;
 
 use super::admission::{AdmittedPeer, LinkRefusal, admit, has_settled_vote, may_link};
@@ -39,6 +39,8 @@ use crate::metrics::CrossZoneBytes;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Close the connection if no data arrives for this long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often the core learns that a large frame is still arriving. Its link would otherwise count as silent.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Stop reading while the core has not processed this many bytes of frames.
 const READ_AHEAD_BYTES: usize = PAYLOAD_BYTES_MAX;
 /// Larger payloads are read, decrypted and checked beside the core. For smaller ones, changing threads would cost more.
@@ -208,8 +210,16 @@ async fn receive(
     loop {
         let header = wire::read_header(&mut pin!(until_silent(&mut reader))).await.map_err(reason)?;
         let message;
+        let progress = core.clone();
         let reading = async move {
-            let message = wire::read_payload(&mut pin!(until_silent(&mut reader)), header).await;
+            let mut reported = None;
+            let report = || {
+                if reported.get_or_insert_with(Instant::now).elapsed() >= PROGRESS_INTERVAL {
+                    reported = Some(Instant::now());
+                    progress.event(Event::Receiving(from));
+                }
+            };
+            let message = wire::read_payload(&mut pin!(until_silent(&mut reader)), header, report).await;
             (message, reader)
         };
         (message, reader) = if header.length <= CORE_READ_BYTES_MAX {

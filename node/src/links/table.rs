@@ -128,12 +128,12 @@ impl LinkTable {
     /// Sends a frame to a connected peer, preferably over the connection that this node made.
     pub fn send(&self, to: NodeId, frame: Frame, metrics: &Metrics) {
         let Some(outbox) = self.outbox(to) else { return };
-        let may_be_lost = matches!(frame, Frame::Raft(_) | Frame::Clock { .. });
+        let may_be_lost = matches!(frame, Frame::Raft(_) | Frame::Clock { .. } | Frame::Pulse(_));
         if outbox.push_frame(frame) {
             return;
         }
         if may_be_lost {
-            // Raft retransmits, and clocks are sent every second.
+            // Raft retransmits, and clocks and pulses are sent again soon.
             metrics.link_dropped_frames.inc();
         } else {
             // A lost request or response would stay pending until its timeout. Closing the connection notifies both sides.

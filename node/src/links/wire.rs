@@ -108,7 +108,7 @@ pub(super) async fn read<R: AsyncRead + Unpin + ?Sized>(
     reader: &mut R,
 ) -> Result<(MessageKind, Bytes), Error> {
     let header = read_header(reader).await?;
-    read_payload(reader, header).await
+    read_payload(reader, header, || ()).await
 }
 
 pub(super) async fn read_header<R: AsyncRead + Unpin + ?Sized>(
@@ -123,15 +123,20 @@ pub(super) async fn read_header<R: AsyncRead + Unpin + ?Sized>(
     Ok(MessageHeader { length, crc, kind })
 }
 
+/// Calls `on_progress` after each part but the last.
 pub(super) async fn read_payload<R: AsyncRead + Unpin + ?Sized>(
     reader: &mut R,
     MessageHeader { length, crc, kind }: MessageHeader,
+    mut on_progress: impl FnMut(),
 ) -> Result<(MessageKind, Bytes), Error> {
     let mut payload = Vec::with_capacity(length);
     let mut rest = reader.take(length as u64);
     while payload.len() < length {
         if rest.read_buf(&mut payload).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
+        if payload.len() < length {
+            on_progress();
         }
     }
     if checksum(kind, &payload) != crc {

@@ -37,7 +37,7 @@ impl CrossZoneBytes {
 
     pub fn count(&self, frame: &Frame, bytes: usize) {
         let counter = match frame {
-            Frame::Raft(_) | Frame::Clock { .. } => &self.replication,
+            Frame::Raft(_) | Frame::Clock { .. } | Frame::Pulse(_) => &self.replication,
             Frame::Request(_) | Frame::Response(_) | Frame::Cancel(_) => &self.forwarding,
         };
         counter.inc_by(bytes as u64);

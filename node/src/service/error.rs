@@ -126,6 +126,11 @@ pub(crate) fn isolated() -> Problem {
     not_ready("this peer has lost its connections to the others; use another peer")
 }
 
+/// The problem of a peer that others can replace at less delay.
+pub(crate) fn ill() -> Problem {
+    not_ready("the disk or the network of this peer is failing; use another peer, and run `hcube doctor`")
+}
+
 /// The problem of a peer that was removed from its hypercube.
 pub(crate) fn left_cluster() -> Problem {
     not_ready("this peer was removed from its hypercube; use another peer").with("reason", "removed")

@@ -119,7 +119,7 @@ async fn of_topics(client: &Client, topic: Option<&Name>) -> Result<AllGroups, E
             topics.filter(|topic| topic.groups > 0).map(|topic| topic.name).collect()
         }
     };
-    let of_topic = async |one| match timeout(TIMEOUT, client.groups(one)).await {
+    let of_topic = async |one| match timeout(TIMEOUT + client.proxy_delay(), client.groups(one)).await {
         // The client may only publish to a listed topic, or it has just been deleted.
         Ok(Err(error))
             if topic.is_none() && matches!(error.code(), Some(Code::Forbidden | Code::UnknownTopic)) =>

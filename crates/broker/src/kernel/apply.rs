@@ -1,6 +1,7 @@
 //! Applies committed entries and snapshots, and completes the calls that wait for them.
 
 use hcube_consensus::{CommittedEntry, EntryKind, ReadIndex, Restored, Role};
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_core::meta::command::{CommandError, Effect};
 use hcube_core::meta::{Meta, MetaCommand};
@@ -10,10 +11,14 @@ use super::Kernel;
 use super::calls::call::{Call, CallId, CallState};
 use super::notice::PeerNotice;
 use super::replicas::{Leadership, PendingCommit};
+use crate::Illness;
 use crate::command::SlotCommand;
 use crate::request::{Answer, Error, TopicInfo};
 use crate::slot::{Applied, SlotStateMachine};
 use crate::start::StartError;
+
+/// Beats after which a former leader no longer waits for its disk before it responds.
+const DISK_WAIT_BEATS: u64 = 3;
 
 impl Kernel {
     /// Applies an entry to the state of its shard, and completes the calls that wait for it.
@@ -182,6 +187,34 @@ impl Kernel {
                 | CallState::Record
                 | CallState::Forwarded(_)
                 | CallState::Coalesced => {}
+            }
+        }
+    }
+
+    /// Ends the calls of a former leader that cannot apply their entries, because its disk has not stored them.
+    pub fn release_stalled_commits(&mut self) {
+        if self.env.vitals.disk.wait_beats() < DISK_WAIT_BEATS {
+            return;
+        }
+        let shards = self.replicas.pending_commits.keys().copied();
+        for shard in shards.filter(|shard| !self.replicas.leads(*shard)).collect::<Vec<_>>() {
+            let mut published = Vec::new();
+            for (index, waiting) in self.replicas.pending_commits.entry(shard).or_default() {
+                // The other replicas are a majority, and the leader has decided the offsets beforehand.
+                let term = self.replicas.shards.committed_term(shard, *index);
+                published.extend(waiting.extract_if(.., |pending| {
+                    matches!(pending.answer, Some(Answer::Published { .. }))
+                        && (term == Some(pending.term)
+                            || failpoints::is_enabled(Failpoint::StalledEntriesAcknowledged))
+                }));
+            }
+            for PendingCommit { call, answer, .. } in published {
+                if let Some(answer) = answer.filter(|_| self.calls.get(call).is_some()) {
+                    self.context().finish(call, Ok(answer));
+                }
+            }
+            if self.env.vitals.illness() == Some(Illness::DiskStalled) {
+                self.abandon_commits(shard);
             }
         }
     }

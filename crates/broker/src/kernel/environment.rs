@@ -9,8 +9,9 @@ use hcube_core::meta::Meta;
 
 use super::calls::call::Blocked;
 use super::clock::Clocks;
+use super::vitals::Vitals;
 use crate::request::{DiskSpace, Error, TopicRef};
-use crate::{Config, Now};
+use crate::{Config, Now, Observations};
 
 pub(crate) struct Environment {
     pub config: Config,
@@ -20,8 +21,9 @@ pub(crate) struct Environment {
     pub ticks: u64,
     pub clocks: Clocks,
     pub meta: Arc<Meta>,
-    /// Connected nodes, with the newest feature level that each supports.
+    /// Connected nodes that are not silent, with the newest feature level that each supports.
     pub links: BTreeMap<NodeId, u32>,
+    pub vitals: Vitals,
     /// Whether this process is about to stop, and must not lead any shard.
     pub is_shutting_down: bool,
     pub disk_full: bool,
@@ -34,8 +36,13 @@ impl Environment {
         !self.meta.members.contains_key(&self.node)
     }
 
+    /// Includes the nodes whose link is silent, but still open.
     pub fn connected_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.links.keys().copied()
+        self.links.keys().copied().chain(self.vitals.silent_connections())
+    }
+
+    pub fn observations(&self) -> Observations {
+        self.vitals.observations(self.now.mono_ms, &self.links)
     }
 
     /// Checks that the partition exists.

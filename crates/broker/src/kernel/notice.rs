@@ -1,6 +1,6 @@
 //! What the kernel reports to the components.
 
-use hcube_core::ids::ShardId;
+use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::SortedFileId;
 
 use super::calls::call::{CallId, Origin, PollKey};
@@ -14,6 +14,8 @@ pub(crate) enum PeerNotice {
     Tick,
     /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions.
     Review,
+    /// The link to this node is open, but no longer carries frames in both directions.
+    Silent(NodeId),
     /// The local replica leads its shard, and has applied all entries of earlier terms.
     Elected(ShardId),
     /// That leadership has ended. The kernel has taken back the calls that waited for it.

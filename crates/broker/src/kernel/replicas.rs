@@ -227,9 +227,10 @@ impl Replicas {
         }
     }
 
-    /// Whether the local follower will soon have new records: it has recently heard from its leader, and is not far behind.
+    /// Whether the local follower will soon have new records: it is not ill, hears from its leader, and is not far behind.
     pub fn is_fresh(&self, env: &Environment, shard: ShardId) -> bool {
-        self.slots.get(&shard).is_some_and(|replica| replica.freshness.is_fresh(env.ticks))
+        env.vitals.illness().is_none()
+            && self.slots.get(&shard).is_some_and(|replica| replica.freshness.is_fresh(env.ticks))
     }
 
     /// The followers to which this leader may send readers. Empty if this peer is not the leader.
@@ -239,7 +240,10 @@ impl Replicas {
         };
 
         let fresh = placement.replicas().filter(|other| replica.freshness.recommends(other.id, env.ticks));
-        fresh.map(|other| other.node).filter(|node| env.links.contains_key(node)).collect()
+        fresh
+            .map(|other| other.node)
+            .filter(|node| env.links.contains_key(node) && !env.vitals.is_ill(*node))
+            .collect()
     }
 
     /// The time for timestamps of a shard, in milliseconds since 1970. `None` while too few clocks are known.

@@ -80,6 +80,7 @@ impl Kernel {
                 clocks: Clocks::new(now),
                 meta: Arc::new(meta),
                 links: BTreeMap::new(),
+                vitals: Default::default(),
                 disk_full: false,
                 is_shutting_down: false,
                 disk_space: None,

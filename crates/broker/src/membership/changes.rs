@@ -62,7 +62,7 @@ fn check_change(cx: &Context<'_>, change: &Change) -> Result<(), Error> {
 }
 
 fn is_alive(cx: &Context<'_>, node: NodeId) -> bool {
-    node == cx.env.node || cx.env.links.contains_key(&node)
+    node == cx.env.node || cx.env.connected_nodes().any(|connected| connected == node)
 }
 
 fn is_member_disk(cx: &Context<'_>, incarnation: Incarnation) -> bool {

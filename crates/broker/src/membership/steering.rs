@@ -64,7 +64,9 @@ impl Steering {
         let placement = cx.env.meta.placement_of(shard).expect("each shard is placed");
         let is_due = cx.env.ticks >= self.since_tick + LEADER_TRANSFER_TICKS
             && !cx.env.is_shutting_down
-            && cx.env.links.contains_key(&placement.leader);
+            && cx.env.links.contains_key(&placement.leader)
+            && cx.env.vitals.may_lead(placement.leader)
+            && cx.env.vitals.is_steady(placement.leader);
         let Some(preferred) =
             placement.replica_on(placement.leader).filter(|_| is_due && placement.leader != cx.env.node)
         else {
@@ -202,8 +204,8 @@ impl Steering {
             .collect();
         if self.disk_lag.update(own, &matched, commit, cx.env.ticks) {
             self.disk_lag.reset(own);
-            if let Some(best) =
-                best_successor(cx, shard).filter(|_| !cx.replicas.shards.is_transferring(shard))
+            if let Some(best) = healthy_successor(cx, shard)
+                .filter(|_| !cx.env.vitals.is_overloaded() && !cx.replicas.shards.is_transferring(shard))
             {
                 cx.replicas.shards.transfer(shard, best);
             }
@@ -211,8 +213,23 @@ impl Steering {
     }
 }
 
-/// The connected voter with the most complete log.
+/// The successor of a leader that has to stop.
 pub(crate) fn best_successor(cx: &Context<'_>, shard: ShardId) -> Option<ReplicaId> {
+    healthy_successor(cx, shard).or_else(|| successor(cx, shard, |_| true))
+}
+
+/// A successor that is well, has caught up, and remains a voter.
+pub(crate) fn healthy_successor(cx: &Context<'_>, shard: ShardId) -> Option<ReplicaId> {
+    let voters = &cx.env.meta.placement_of(shard)?.voters;
+    let commit = cx.replicas.shards.indexes(shard)?.commit;
+    successor(cx, shard, |follower| {
+        follower.matched + TRANSFER_LAG_MAX >= commit
+            && voters.iter().any(|voter| voter.id == follower.replica && cx.env.vitals.may_lead(voter.node))
+    })
+}
+
+/// The connected voter with the most complete log, among those that are suitable.
+fn successor(cx: &Context<'_>, shard: ShardId, is_suitable: impl Fn(&Follower) -> bool) -> Option<ReplicaId> {
     let conf = cx.replicas.shards.conf(shard)?;
     let placement = cx.env.meta.placement_of(shard)?;
     let nodes = placement.nodes();
@@ -225,6 +242,7 @@ pub(crate) fn best_successor(cx: &Context<'_>, shard: ShardId) -> Option<Replica
         .followers(shard)
         .into_iter()
         .filter(|follower| conf.voters.contains(&follower.replica) && follower.active && reachable(follower))
+        .filter(is_suitable)
         .max_by_key(|follower| (follower.matched, Some(follower.replica) == preferred))
         .map(|follower| follower.replica)
 }

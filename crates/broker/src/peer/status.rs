@@ -11,6 +11,7 @@ use hcube_core::tree::CollectTree as _;
 use hcube_log::Base;
 
 use super::Peer;
+use crate::Observations;
 use crate::files::compaction::CompactionCounts;
 use crate::start::Invitation;
 use crate::transactions::participation::OldestTransaction;
@@ -26,8 +27,9 @@ pub struct Status {
     pub shards: BTreeMap<ShardId, ShardStatus>,
     /// The last known leaders of other shards.
     pub leader_hints: BTreeMap<ShardId, NodeId>,
-    /// Connected nodes.
+    /// Connected nodes that are not silent.
     pub links: Vec<NodeId>,
+    pub observations: Observations,
     /// Number of requests in progress.
     pub calls: usize,
     /// Number of polls since startup that were answered with the response to an identical poll.
@@ -118,6 +120,7 @@ impl Peer {
             shards,
             leader_hints: self.parts.router.leader_hints.clone(),
             links: self.kernel.env.links.keys().copied().collect(),
+            observations: self.kernel.env.observations(),
             calls: self.kernel.calls.len(),
             oldest_transaction: self
                 .parts

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! u8 tag; 1 = Raft messages: u32 count, envelopes; 4 = cancel: u64; 5 = clock: u64;
-//! 10 = request and 11 = response: a list of sections, then the value, in postcard
+//! 10 = request and 11 = response: a list of sections, then the value, in postcard; 12 = pulse, in postcard
 //! ```
 //!
 //! A new field of a request or an answer is `#[serde(skip)]`, and travels as a new kind of section.
@@ -17,6 +17,7 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, Vertex};
 use serde::{Deserialize, Serialize};
 
+use super::observations::Pulse;
 use crate::request::{Answer, Error, Request};
 use crate::transaction::{IsolatedEnds, Isolation};
 
@@ -36,6 +37,7 @@ pub enum Frame {
     Clock {
         wall_ms: u64,
     },
+    Pulse(Pulse),
 }
 
 /// A request that is forwarded along the hypercube.
@@ -119,6 +121,7 @@ impl Frame {
             Self::Raft(envelopes) => max_raft_frame_bytes(envelopes),
             Self::Request(request) => OVERHEAD_BYTES + request.request.bytes(),
             Self::Response(response) => OVERHEAD_BYTES + response.result.as_ref().map_or(0, Answer::bytes),
+            Self::Pulse(pulse) => size_of::<Pulse>() + pulse.padding.len(),
             Self::Cancel(_) | Self::Clock { .. } => 1 + size_of::<u64>(),
         }
     }
@@ -135,6 +138,7 @@ impl Frame {
             }
             Self::Request(request) => append(request, self.append_sections(request.format, out)),
             Self::Response(response) => append(response, self.append_sections(response.format, out)),
+            Self::Pulse(pulse) => append(&(12u8, pulse), out),
             Self::Cancel(id) => {
                 out.u8(4);
                 out.u64(*id);
@@ -168,6 +172,8 @@ impl Frame {
                 reader.finish()?;
                 Ok(Self::Clock { wall_ms })
             }
+            // A later version may append fields.
+            12 => Ok(Self::Pulse(take(&mut &reader.rest()[..])?)),
             tag => Self::decode_call(tag, &reader.rest()),
         }
     }
@@ -340,6 +346,14 @@ mod tests {
         check(pull(1, order, new), &[10, 2, 0, 7, 8, 0, 9, 1, 1, 1, 1], &pull_bytes(1));
         check(pulled(None, new), &[11, 0], &answer);
         check(pulled(ends, new), &[11, 1, 2, 6, 7], &answer);
+        let pulse = Pulse {
+            sent_ms: 7,
+            illness: Some(crate::Illness::CutOff),
+            delays: 3,
+            sync_ms: Some(9),
+            ..Pulse::default()
+        };
+        check(Frame::Pulse(pulse), &[12], &[7, 1, 2, 0, 0, 0, 3, 0, 1, 9, 0, 0]);
         for unknown_or_misplaced in [[11, 1, 99, 0, 0], [11, 1, 1, 1, 1]] {
             assert!(Frame::decode([&unknown_or_misplaced[..], &answer].concat().into()).is_err());
         }

@@ -86,7 +86,8 @@ impl TreeRoutes {
             let via = cx.env.meta.member_at(self.tree_hop(cx, member.vertex)?)?.node;
             (cx.env.links.contains_key(&via) || cx.env.links.contains_key(&node)).then_some((distance, node))
         };
-        let replicas = cx.env.meta.placement_of(shard)?.replicas();
+        let replicas =
+            cx.env.meta.placement_of(shard)?.replicas().filter(|replica| !cx.env.vitals.is_ill(replica.node));
         replicas.filter_map(|replica| candidate(replica.node)).min().map(|(_, node)| node)
     }
 }

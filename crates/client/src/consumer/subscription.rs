@@ -8,7 +8,7 @@ use hcube_api::{Code, Problem, headers, media, paths};
 use hcube_core::topic::Name;
 use reqwest::Response;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, Instant};
 
 use super::position::ConsumerPosition;
 use super::{Chunk, ChunkSender, poll};
@@ -168,21 +168,18 @@ impl SubscriptionReader {
 
     /// Reads a subscription until its connection ends.
     async fn read(&mut self, mut response: Response, endpoint: &EndpointUrl) -> SubscriptionEnd {
-        let idle_timeout = self.client.inner.config.idle_timeout;
         let started = Instant::now();
         self.position.allows_holes = response.headers().contains_key(headers::HOLES);
+        let mut is_idle = true;
         let mut decoder = SubscriptionDecoder::new(self.format);
         loop {
-            let chunk = match timeout(idle_timeout, response.chunk()).await {
-                Err(_) => {
-                    return Error::Timeout { endpoint: endpoint.to_string(), timeout: idle_timeout }.into();
-                }
-                Ok(Err(error)) => return Error::from_transport(endpoint, &error).into(),
-                Ok(Ok(None)) => {
+            let chunk = match self.client.next_chunk(&mut response, endpoint, is_idle).await {
+                Err(error) => return error.into(),
+                Ok(None) => {
                     let reason = "the peer ended the subscription".to_owned();
                     return Error::Disconnected { endpoint: endpoint.to_string(), reason }.into();
                 }
-                Ok(Ok(Some(chunk))) => chunk,
+                Ok(Some(chunk)) => chunk,
             };
             self.has_worked |= started.elapsed() >= WORKING_AFTER;
             // A subscription may last for days.
@@ -191,6 +188,7 @@ impl SubscriptionReader {
                 Ok(received) => received,
                 Err(reason) => return invalid_response(endpoint, reason).into(),
             };
+            is_idle = [frames::KEEP_ALIVE, sse::KEEP_ALIVE].contains(&&chunk[..]);
             if let Err(end) = self.forward(received, endpoint).await {
                 return end;
             }

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_sim::{Scenario, run, run_compacted, run_transactional};
+use hcube_sim::{Scenario, run, run_compacted, run_transactional, run_with_ill_peer};
 
 /// Command line arguments.
 struct Args {
@@ -28,7 +28,12 @@ fn main() -> std::io::Result<()> {
         && let Ok(seed) = seed.parse()
     {
         let scenario = Scenario::from_seed(seed);
-        let reports = (run(&scenario), run_compacted(&scenario), run_transactional(&scenario));
+        let reports = (
+            run(&scenario),
+            run_compacted(&scenario),
+            run_transactional(&scenario),
+            run_with_ill_peer(&scenario),
+        );
         return writeln!(std::io::stdout(), "{reports:#?}");
     }
     match parse(&arguments) {

@@ -109,7 +109,7 @@ impl Simulation {
             }
             true
         } else {
-            matches!(frame, Frame::Clock { .. })
+            matches!(frame, Frame::Clock { .. } | Frame::Pulse(_))
         };
         #[cfg(test)]
         self.count_sent_batches(from, to, frame);
@@ -117,6 +117,7 @@ impl Simulation {
         let Some(at) = self.machine_at_address(from, to).filter(|at| self.have_met(from, *at)) else {
             return;
         };
+        let held_us = self.network.hold_up(from, at, frame.expected_bytes(), self.time_us);
         let deliveries = if may_be_lost {
             self.network.deliveries(from, at)
         } else {
@@ -124,7 +125,7 @@ impl Simulation {
         };
         for delay in deliveries {
             let bytes = frame.encode();
-            self.schedule(at, delay, ScheduledEvent::Deliver { from, bytes });
+            self.schedule(at, held_us + delay, ScheduledEvent::Deliver { from, bytes });
         }
     }
 

@@ -182,6 +182,7 @@ pub(crate) mod tests {
             shards: BTreeMap::new(),
             leader_hints: BTreeMap::from([(ShardId(1), NodeId(2))]),
             links: links.iter().copied().map(NodeId).collect(),
+            observations: Default::default(),
             calls: 0,
             polls_shared: 0,
             disk_full: false,
