@@ -70,8 +70,28 @@ spec:
   # Metrics of the peers. The chart's PodMonitor adds the labels namespace, hypercube and pod.
   - name: hcube
     rules:
+      # The findings of the peers with most reports. A peer that is cut off takes all others for stopped.
+      - record: hypercube:findings
+        expr: |-
+          max by (namespace, hypercube, cause, peer, other_peer) (
+            hcube_health_findings and on (namespace, hypercube, instance)
+            hcube_health_reports == on (namespace, hypercube) group_left () max by (namespace, hypercube) (hcube_health_reports)
+          )
+      - alert: HypercubeDown
+        # A target is a peer if it has the label hypercube, or had the metrics of one.
+        expr: |-
+          max by (namespace, hypercube) (
+            up{hypercube!=""} or up and on (job, instance) present_over_time(hcube_groups[1w])
+          ) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No peer of {{ $labels.namespace }}/{{ $labels.hypercube }} responds'
+          description: 'All peers are down, or Prometheus cannot reach them. No other alert about them can fire. Run `hcube doctor`.'
+          runbook_url: docs/runbooks.md#hypercubedown
       - alert: HypercubeSlotsUnderReplicated
-        expr: max by (namespace, hypercube) (hcube_slots_under_replicated) > 0
+        expr: min by (namespace, hypercube) (hcube_slots_under_replicated unless hcube_groups == 0) > 0
         for: 15m
         labels:
           severity: warning
@@ -80,7 +100,10 @@ spec:
           description: 'Another failure may leave these slots without a majority. `hcube cluster status` shows the missing peers.'
           runbook_url: docs/runbooks.md#hypercubeslotsunderreplicated
       - alert: HypercubeGroupsWithoutLeader
-        expr: max by (namespace, hypercube) (hcube_groups_without_leader) > 0
+        # The second line is for peers of earlier versions.
+        expr: |-
+          max by (namespace, hypercube) (hypercube:findings{cause=~"no-leader|majority-down|majority-lost"})
+          or max by (namespace, hypercube) (hcube_groups_without_leader) > 0 unless on (namespace, hypercube) hcube_health_reports
         for: 2m
         labels:
           severity: critical
@@ -89,14 +112,81 @@ spec:
           description: 'Publishes to these slots fail until a majority of their replicas is available. `hcube cluster status` shows the missing peers.'
           runbook_url: docs/runbooks.md#hypercubegroupswithoutleader
       - alert: HypercubePeerDown
-        expr: max by (namespace, hypercube) (hcube_members{state="down"}) > 0
+        # The second line is for peers of earlier versions.
+        expr: |-
+          hypercube:findings{cause="peer-down"} unless on (namespace, hypercube, peer) hcube_health_reports
+          or max by (namespace, hypercube) (hcube_members{state="down"}) > 0 unless on (namespace, hypercube) hcube_health_reports
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: 'A peer of {{ $labels.namespace }}/{{ $labels.hypercube }} is down'
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is down'
           description: 'Other peers have taken over, but the cluster tolerates fewer failures. `kubectl -n {{ $labels.namespace }} get pods -l app.kubernetes.io/instance={{ $labels.hypercube }}` shows the pod.'
           runbook_url: docs/runbooks.md#hypercubepeerdown
+      - alert: HypercubePeerCutOff
+        expr: max without (cause) (hypercube:findings{cause="peer-down"}) and on (namespace, hypercube, peer) hcube_health_reports
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} runs, but is cut off from the other peers'
+          description: 'It cannot serve its clients. Check firewall, routes and MTU between the peers.'
+          runbook_url: docs/runbooks.md#hypercubepeercutoff
+      - alert: HypercubePeerSilent
+        expr: hypercube:findings{cause="peer-silent"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is connected, but does not respond in time'
+          description: 'Check the processors, the memory and the network of its machine.'
+          runbook_url: docs/runbooks.md#hypercubepeersilent
+      - alert: HypercubeLinkDown
+        expr: hypercube:findings{cause="link-down"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} cannot reach peer {{ $labels.other_peer }}'
+          description: 'Requests take a detour, but slots tolerate fewer failures. Check firewall and routes between the two peers.'
+          runbook_url: docs/runbooks.md#hypercubelinkdown
+      - alert: HypercubePacketLoss
+        # The finding comes and goes with the traffic.
+        expr: max_over_time(hypercube:findings{cause="packet-loss"}[2m])
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} loses packets{{ with $labels.other_peer }} on its link to peer {{ . }}{{ end }}'
+          description: 'Messages that take this way are late. Check cables, interfaces and switches.'
+          runbook_url: docs/runbooks.md#hypercubepacketloss
+      - alert: HypercubeDiskStalled
+        expr: hypercube:findings{cause="disk-stalled"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} completes no sync'
+          description: 'The peer stores nothing. Check the volume and the log of the kernel.'
+          runbook_url: docs/runbooks.md#hypercubediskstalled
+      - alert: HypercubeDiskSlow
+        expr: max_over_time(hypercube:findings{cause="disk-slow"}[2m])
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is much slower than the others'
+          description: 'Other peers lead its slots. Check the volume, and the other programs that use it.'
+          runbook_url: docs/runbooks.md#hypercubediskslow
+      - alert: HypercubeDiskAlmostFull
+        expr: hypercube:findings{cause="disk-almost-full"}
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is almost full'
+          description: 'When it is full, publishes fail. Enlarge it, or reduce the retention of topics.'
+          runbook_url: docs/runbooks.md#hypercubediskalmostfull
       - alert: HypercubeDiskFull
         expr: max by (namespace, hypercube, pod) (hcube_disk_full) == 1
         for: 1m
@@ -106,6 +196,55 @@ spec:
           summary: 'The volume of {{ $labels.namespace }}/{{ $labels.pod }} is full'
           description: 'The peer rejects publishes. Increase spec.storage.size, or reduce the retention of topics.'
           runbook_url: docs/runbooks.md#hypercubediskfull
+      - alert: HypercubeDamageFound
+        # increase() would miss the damage that a peer finds at its start.
+        expr: |-
+          max by (namespace, hypercube, pod) (
+            hcube_damage_found_total > 0 unless hcube_damage_found_total == hcube_damage_found_total offset 1h
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.pod }} has found damage in its files within an hour'
+          description: 'The peer repairs it from other replicas, but its disk may be failing. `hcube doctor` shows whether the repair is complete.'
+          runbook_url: docs/runbooks.md#hypercubedamagefound
+      - alert: HypercubeRepairBehind
+        expr: hypercube:findings{cause="damage"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} has not repaired its damaged files'
+          description: 'A repair needs another replica and free space. `hcube doctor` shows what is missing.'
+          runbook_url: docs/runbooks.md#hypercuberepairbehind
+      - alert: HypercubeMessagesLost
+        expr: max by (namespace, hypercube, topic, partition) (hcube_lost_offsets) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No replica of {{ $labels.namespace }}/{{ $labels.hypercube }} has a good copy of {{ $value }} offsets in partition {{ $labels.partition }} of topic {{ $labels.topic }}'
+          description: 'Readers get an error there. `hcube topic skip-lost {{ $labels.topic }} --partition {{ $labels.partition }}` lets them continue without these messages.'
+          runbook_url: docs/runbooks.md#hypercubemessageslost
+      - alert: HypercubeLogLost
+        expr: max by (namespace, hypercube) (hypercube:findings{cause="log-lost"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The log of a slot of {{ $labels.namespace }}/{{ $labels.hypercube }} is damaged on too many replicas'
+          description: 'The slot accepts no messages. Start all peers. As the last resort, `hcube cluster scrub --accept-data-loss` continues with what is left.'
+          runbook_url: docs/runbooks.md#hypercubeloglost
+      - alert: HypercubeScrubOverdue
+        expr: hypercube:findings{cause="scrub-overdue"}
+        for: 1d
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is late with the check of its files'
+          description: 'Damage in messages that no client reads stays unnoticed. Run `hcube cluster scrub`.'
+          runbook_url: docs/runbooks.md#hypercubescruboverdue
       - alert: HypercubeSlotStateLarge
         expr: max by (namespace, hypercube) (hcube_slot_state_bytes / hcube_slot_state_limit_bytes) > 0.7
         for: 10m
@@ -308,10 +447,10 @@ data:
          "uid": "${datasource}"
         },
         "query": {
-         "query": "label_values(hcube_operator_hypercube_ready, namespace)",
+         "query": "label_values(hcube_groups, namespace)",
          "refId": "namespace"
         },
-        "definition": "label_values(hcube_operator_hypercube_ready, namespace)",
+        "definition": "label_values(hcube_groups, namespace)",
         "refresh": 2,
         "sort": 1
        },
@@ -324,10 +463,10 @@ data:
          "uid": "${datasource}"
         },
         "query": {
-         "query": "label_values(hcube_operator_hypercube_ready{namespace=\"$namespace\"}, name)",
+         "query": "label_values(hcube_groups{namespace=\"$namespace\"}, hypercube)",
          "refId": "hypercube"
         },
-        "definition": "label_values(hcube_operator_hypercube_ready{namespace=\"$namespace\"}, name)",
+        "definition": "label_values(hcube_groups{namespace=\"$namespace\"}, hypercube)",
         "refresh": 2,
         "sort": 1
        }
@@ -337,8 +476,8 @@ data:
       {
        "id": 1,
        "type": "stat",
-       "title": "Ready",
-       "description": "Condition Ready",
+       "title": "Peers that respond",
+       "description": "Peers that Prometheus reaches",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
@@ -346,21 +485,16 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
-         "mappings": [
-          {
-           "type": "value",
-           "options": {
-            "0": {
-             "text": "no",
-             "color": "red"
-            },
-            "1": {
-             "text": "yes",
-             "color": "green"
-            }
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
            }
-          }
-         ]
+          ]
+         }
         },
         "overrides": []
        },
@@ -372,8 +506,9 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(hcube_operator_hypercube_ready{namespace=\"$namespace\",name=\"$hypercube\"})",
-         "legendFormat": "ready"
+         "expr": "count(hcube_health_reports{namespace=\"$namespace\",hypercube=\"$hypercube\"}) or vector(0)",
+         "legendFormat": "Peers that respond",
+         "instant": true
         }
        ],
        "gridPos": {
@@ -394,7 +529,17 @@ data:
        },
        "fieldConfig": {
         "defaults": {
-         "unit": "short"
+         "unit": "short",
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           }
+          ]
+         }
         },
         "overrides": []
        },
@@ -406,8 +551,9 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(hcube_operator_hypercube_members{namespace=\"$namespace\",name=\"$hypercube\"})",
-         "legendFormat": "members"
+         "expr": "max(sum by (instance) (hcube_members{namespace=\"$namespace\",hypercube=\"$hypercube\"}))",
+         "legendFormat": "Members",
+         "instant": true
         }
        ],
        "gridPos": {
@@ -421,14 +567,28 @@ data:
        "id": 3,
        "type": "stat",
        "title": "Slots under-replicated",
-       "description": "Slots with fewer replicas than the replication factor",
+       "description": "Replicas on peers that are down do not count",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
        },
        "fieldConfig": {
         "defaults": {
-         "unit": "short"
+         "unit": "short",
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           },
+           {
+            "color": "red",
+            "value": 1
+           }
+          ]
+         }
         },
         "overrides": []
        },
@@ -440,8 +600,9 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(hcube_slots_under_replicated{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
-         "legendFormat": "slots"
+         "expr": "min(hcube_slots_under_replicated{namespace=\"$namespace\",hypercube=\"$hypercube\"} unless hcube_groups{namespace=\"$namespace\",hypercube=\"$hypercube\"} == 0)",
+         "legendFormat": "Slots under-replicated",
+         "instant": true
         }
        ],
        "gridPos": {
@@ -454,15 +615,29 @@ data:
       {
        "id": 4,
        "type": "stat",
-       "title": "Groups without a leader",
-       "description": "Maximum over all peers",
+       "title": "Slots without a leader",
+       "description": "Publishes to them fail",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
        },
        "fieldConfig": {
         "defaults": {
-         "unit": "short"
+         "unit": "short",
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           },
+           {
+            "color": "red",
+            "value": 1
+           }
+          ]
+         }
         },
         "overrides": []
        },
@@ -474,8 +649,9 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(hcube_groups_without_leader{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
-         "legendFormat": "groups"
+         "expr": "min(hcube_slots_without_leader{namespace=\"$namespace\",hypercube=\"$hypercube\"} unless hcube_groups{namespace=\"$namespace\",hypercube=\"$hypercube\"} == 0)",
+         "legendFormat": "Slots without a leader",
+         "instant": true
         }
        ],
        "gridPos": {
@@ -488,8 +664,102 @@ data:
       {
        "id": 5,
        "type": "stat",
-       "title": "Peers with a full disk",
-       "description": "These peers reject publishes",
+       "title": "Fullest disk",
+       "description": "Used share of its file system",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           },
+           {
+            "color": "red",
+            "value": 0.8
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max(1 - hcube_disk_free_bytes{namespace=\"$namespace\",hypercube=\"$hypercube\"} / hcube_disk_size_bytes{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
+         "legendFormat": "Fullest disk",
+         "instant": true
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 0,
+        "w": 4,
+        "h": 4
+       }
+      },
+      {
+       "id": 6,
+       "type": "stat",
+       "title": "Messages a second",
+       "description": "Published to all topics",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "noValue": "unknown",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(hcube_topic_published_messages_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}[$__rate_interval])) or 0 * count(hcube_health_reports{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
+         "legendFormat": "Messages a second",
+         "instant": true
+        }
+       ],
+       "gridPos": {
+        "x": 20,
+        "y": 0,
+        "w": 4,
+        "h": 4
+       }
+      },
+      {
+       "id": 7,
+       "type": "timeseries",
+       "title": "Findings",
+       "description": "As in hcube doctor. Empty if all is well",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
@@ -508,44 +778,29 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(hcube_disk_full{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
-         "legendFormat": "peers"
+         "expr": "max by (cause, peer, other_peer) (hcube_health_findings{namespace=\"$namespace\",hypercube=\"$hypercube\"} and on (instance) hcube_health_reports{namespace=\"$namespace\",hypercube=\"$hypercube\"} == scalar(max(hcube_health_reports{namespace=\"$namespace\",hypercube=\"$hypercube\"})))",
+         "legendFormat": "{{cause}} {{peer}} {{other_peer}}"
         }
        ],
        "gridPos": {
-        "x": 16,
-        "y": 0,
-        "w": 4,
-        "h": 4
+        "x": 0,
+        "y": 4,
+        "w": 8,
+        "h": 7
        }
       },
       {
-       "id": 6,
-       "type": "stat",
-       "title": "Operator has a leader",
-       "description": "1 if a replica of the operator holds the Lease",
+       "id": 8,
+       "type": "timeseries",
+       "title": "Disk use",
+       "description": "Used share of the file system",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
        },
        "fieldConfig": {
         "defaults": {
-         "unit": "short",
-         "mappings": [
-          {
-           "type": "value",
-           "options": {
-            "0": {
-             "text": "no",
-             "color": "red"
-            },
-            "1": {
-             "text": "yes",
-             "color": "green"
-            }
-           }
-          }
-         ]
+         "unit": "percentunit"
         },
         "overrides": []
        },
@@ -557,19 +812,164 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(hcube_operator_leading)",
-         "legendFormat": "leading"
+         "expr": "1 - hcube_disk_free_bytes{namespace=\"$namespace\",hypercube=\"$hypercube\"} / hcube_disk_size_bytes{namespace=\"$namespace\",hypercube=\"$hypercube\"}",
+         "legendFormat": "{{pod}}"
         }
        ],
        "gridPos": {
-        "x": 20,
-        "y": 0,
-        "w": 4,
-        "h": 4
+        "x": 8,
+        "y": 4,
+        "w": 8,
+        "h": 7
        }
       },
       {
-       "id": 7,
+       "id": 9,
+       "type": "timeseries",
+       "title": "Damage and repairs",
+       "description": "Damaged places since the start of each peer",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "hcube_damage_found_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}",
+         "legendFormat": "{{pod}} found"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "hcube_damage_repaired_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}",
+         "legendFormat": "{{pod}} repaired"
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 4,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 10,
+       "type": "timeseries",
+       "title": "Topics: messages a second",
+       "description": "The 20 busiest",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "topk(20, sum by (topic) (rate(hcube_topic_published_messages_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}[$__rate_interval])))",
+         "legendFormat": "{{topic}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 11,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 11,
+       "type": "timeseries",
+       "title": "Topics: bytes a second",
+       "description": "The 20 busiest",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "Bps"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "topk(20, sum by (topic) (rate(hcube_topic_published_bytes_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}[$__rate_interval])))",
+         "legendFormat": "{{topic}}"
+        }
+       ],
+       "gridPos": {
+        "x": 8,
+        "y": 11,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 12,
+       "type": "timeseries",
+       "title": "Topics: size",
+       "description": "The 20 largest, in one replica",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "bytes"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "topk(20, sum by (topic) (hcube_topic_size_bytes{namespace=\"$namespace\",hypercube=\"$hypercube\"}))",
+         "legendFormat": "{{topic}}"
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 11,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 13,
        "type": "timeseries",
        "title": "Requests",
        "description": "By kind, sum over all peers",
@@ -597,13 +997,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 4,
+        "y": 18,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 8,
+       "id": 14,
        "type": "timeseries",
        "title": "Failed requests",
        "description": "By kind and result",
@@ -631,13 +1031,13 @@ data:
        ],
        "gridPos": {
         "x": 8,
-        "y": 4,
+        "y": 18,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 9,
+       "id": 15,
        "type": "timeseries",
        "title": "Publish latency",
        "description": "From arrival to acknowledgement",
@@ -674,13 +1074,13 @@ data:
        ],
        "gridPos": {
         "x": 16,
-        "y": 4,
+        "y": 18,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 10,
+       "id": 16,
        "type": "timeseries",
        "title": "fdatasync of the log, p99",
        "description": "By pod",
@@ -708,13 +1108,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 11,
+        "y": 25,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 11,
+       "id": 17,
        "type": "timeseries",
        "title": "Log writes",
        "description": "By pod",
@@ -742,13 +1142,13 @@ data:
        ],
        "gridPos": {
         "x": 8,
-        "y": 11,
+        "y": 25,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 12,
+       "id": 18,
        "type": "timeseries",
        "title": "Log segments",
        "description": "By pod",
@@ -776,13 +1176,13 @@ data:
        ],
        "gridPos": {
         "x": 16,
-        "y": 11,
+        "y": 25,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 13,
+       "id": 19,
        "type": "timeseries",
        "title": "Leaderships",
        "description": "Led groups by pod",
@@ -810,13 +1210,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 18,
+        "y": 32,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 14,
+       "id": 20,
        "type": "timeseries",
        "title": "Lagging replicas",
        "description": "By pod of the leader",
@@ -844,13 +1244,13 @@ data:
        ],
        "gridPos": {
         "x": 8,
-        "y": 18,
+        "y": 32,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 15,
+       "id": 21,
        "type": "timeseries",
        "title": "Members by state",
        "description": "Maximum over all peers",
@@ -878,13 +1278,13 @@ data:
        ],
        "gridPos": {
         "x": 16,
-        "y": 18,
+        "y": 32,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 16,
+       "id": 22,
        "type": "timeseries",
        "title": "Moving slots",
        "description": "Slots that move or wait to move to other peers",
@@ -930,13 +1330,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 25,
+        "y": 39,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 17,
+       "id": 23,
        "type": "timeseries",
        "title": "Traffic between peers",
        "description": "Sent and received bytes",
@@ -973,13 +1373,13 @@ data:
        ],
        "gridPos": {
         "x": 8,
-        "y": 25,
+        "y": 39,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 18,
+       "id": 24,
        "type": "timeseries",
        "title": "Queues",
        "description": "By pod",
@@ -1034,90 +1434,13 @@ data:
        ],
        "gridPos": {
         "x": 16,
-        "y": 25,
+        "y": 39,
         "w": 8,
         "h": 7
        }
       },
       {
-       "id": 19,
-       "type": "timeseries",
-       "title": "Operator: reconciles and failures",
-       "description": "By kind",
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "fieldConfig": {
-        "defaults": {
-         "unit": "ops"
-        },
-        "overrides": []
-       },
-       "options": {},
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (kind) (rate(hcube_operator_reconciles_total[$__rate_interval]))",
-         "legendFormat": "{{kind}}"
-        },
-        {
-         "refId": "B",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (kind) (rate(hcube_operator_reconcile_failures_total[$__rate_interval]))",
-         "legendFormat": "{{kind}} failed"
-        }
-       ],
-       "gridPos": {
-        "x": 0,
-        "y": 32,
-        "w": 12,
-        "h": 7
-       }
-      },
-      {
-       "id": 20,
-       "type": "timeseries",
-       "title": "Operator: reconcile duration, p99",
-       "description": "By kind",
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "fieldConfig": {
-        "defaults": {
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "options": {},
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, kind) (rate(hcube_operator_reconcile_duration_seconds_bucket[$__rate_interval])))",
-         "legendFormat": "{{kind}}"
-        }
-       ],
-       "gridPos": {
-        "x": 12,
-        "y": 32,
-        "w": 12,
-        "h": 7
-       }
-      },
-      {
-       "id": 21,
+       "id": 25,
        "type": "timeseries",
        "title": "Consumer groups: lag in messages",
        "description": "By topic and group",
@@ -1154,13 +1477,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 39,
-        "w": 12,
+        "y": 46,
+        "w": 8,
         "h": 7
        }
       },
       {
-       "id": 22,
+       "id": 26,
        "type": "timeseries",
        "title": "Consumer groups: age of the oldest unfinished message",
        "description": "By topic and group",
@@ -1196,11 +1519,336 @@ data:
         }
        ],
        "gridPos": {
-        "x": 12,
-        "y": 39,
-        "w": 12,
+        "x": 8,
+        "y": 46,
+        "w": 8,
         "h": 7
        }
+      },
+      {
+       "id": 27,
+       "type": "timeseries",
+       "title": "Consumer groups: dead messages",
+       "description": "By topic and group",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum by (topic, group) (hcube_group_dead_messages{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
+         "legendFormat": "{{topic}} {{group}}"
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 46,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 28,
+       "type": "timeseries",
+       "title": "Compaction: delay",
+       "description": "How long a compaction or an erasure has been due",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "hcube_compaction_behind_seconds{namespace=\"$namespace\",hypercube=\"$hypercube\"}",
+         "legendFormat": "{{pod}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 53,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 29,
+       "type": "timeseries",
+       "title": "Oldest open transaction",
+       "description": "Readers of committed messages wait for it",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max by (topic, transactional_id) (hcube_transaction_oldest_open_seconds{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
+         "legendFormat": "{{topic}} {{transactional_id}}"
+        }
+       ],
+       "gridPos": {
+        "x": 8,
+        "y": 53,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 30,
+       "type": "timeseries",
+       "title": "Busy threads",
+       "description": "Near 100 %, the peer is at its limit",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "rate(hcube_thread_busy_seconds_total{namespace=\"$namespace\",hypercube=\"$hypercube\"}[$__rate_interval])",
+         "legendFormat": "{{pod}} {{thread}}"
+        }
+       ],
+       "gridPos": {
+        "x": 16,
+        "y": 53,
+        "w": 8,
+        "h": 7
+       }
+      },
+      {
+       "id": 31,
+       "type": "row",
+       "title": "Operator (only on Kubernetes)",
+       "collapsed": true,
+       "gridPos": {
+        "x": 0,
+        "y": 60,
+        "w": 24,
+        "h": 1
+       },
+       "panels": [
+        {
+         "id": 32,
+         "type": "stat",
+         "title": "Ready",
+         "description": "Condition Ready",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "fieldConfig": {
+          "defaults": {
+           "unit": "short",
+           "mappings": [
+            {
+             "type": "value",
+             "options": {
+              "0": {
+               "text": "no",
+               "color": "red"
+              },
+              "1": {
+               "text": "yes",
+               "color": "green"
+              }
+             }
+            }
+           ]
+          },
+          "overrides": []
+         },
+         "options": {},
+         "targets": [
+          {
+           "refId": "A",
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(hcube_operator_hypercube_ready{namespace=\"$namespace\",name=\"$hypercube\"})",
+           "legendFormat": "ready"
+          }
+         ],
+         "gridPos": {
+          "x": 0,
+          "y": 61,
+          "w": 4,
+          "h": 7
+         }
+        },
+        {
+         "id": 33,
+         "type": "stat",
+         "title": "Operator has a leader",
+         "description": "1 if a replica of the operator holds the Lease",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "fieldConfig": {
+          "defaults": {
+           "unit": "short",
+           "mappings": [
+            {
+             "type": "value",
+             "options": {
+              "0": {
+               "text": "no",
+               "color": "red"
+              },
+              "1": {
+               "text": "yes",
+               "color": "green"
+              }
+             }
+            }
+           ]
+          },
+          "overrides": []
+         },
+         "options": {},
+         "targets": [
+          {
+           "refId": "A",
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(hcube_operator_leading)",
+           "legendFormat": "leading"
+          }
+         ],
+         "gridPos": {
+          "x": 4,
+          "y": 61,
+          "w": 4,
+          "h": 7
+         }
+        },
+        {
+         "id": 34,
+         "type": "timeseries",
+         "title": "Operator: reconciles and failures",
+         "description": "By kind",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "fieldConfig": {
+          "defaults": {
+           "unit": "ops"
+          },
+          "overrides": []
+         },
+         "options": {},
+         "targets": [
+          {
+           "refId": "A",
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (kind) (rate(hcube_operator_reconciles_total[$__rate_interval]))",
+           "legendFormat": "{{kind}}"
+          },
+          {
+           "refId": "B",
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (kind) (rate(hcube_operator_reconcile_failures_total[$__rate_interval]))",
+           "legendFormat": "{{kind}} failed"
+          }
+         ],
+         "gridPos": {
+          "x": 8,
+          "y": 61,
+          "w": 8,
+          "h": 7
+         }
+        },
+        {
+         "id": 35,
+         "type": "timeseries",
+         "title": "Operator: reconcile duration, p99",
+         "description": "By kind",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "fieldConfig": {
+          "defaults": {
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "options": {},
+         "targets": [
+          {
+           "refId": "A",
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, kind) (rate(hcube_operator_reconcile_duration_seconds_bucket[$__rate_interval])))",
+           "legendFormat": "{{kind}}"
+          }
+         ],
+         "gridPos": {
+          "x": 16,
+          "y": 61,
+          "w": 8,
+          "h": 7
+         }
+        }
+       ]
       }
      ]
     }

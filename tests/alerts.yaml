@@ -19,6 +19,44 @@ tests:
         eval_time: 2h
         exp_samples: [{labels: '{alertname="HypercubePeerDown"}', value: 1}]
 
+  - name: dead peers are noticed without labels too, and other targets are ignored
+    interval: 1m
+    input_series:
+      - {series: 'up{job="hcube", instance="a"}', values: 1x10 0x50}
+      - {series: 'up{job="hcube", instance="b"}', values: 1x30 0x30}
+      - {series: 'up{job="web", instance="c"}', values: 0x30 1x30}
+      - {series: 'hcube_groups{job="hcube", instance="a"}', values: 9x10 stale}
+      - {series: 'hcube_groups{job="hcube", instance="b"}', values: 9x30 stale}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 25m}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{labels: '{alertname="HypercubeDown"}', value: 1}]
+
+  - name: the findings that no test with real peers causes have alerts too
+    interval: 1m
+    input_series:
+      - {series: 'hcube_health_reports{instance="a", peer="00"}', values: 2x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="peer-silent", peer="01"}', values: 1x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="damage", peer="01"}', values: 1x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="scrub-overdue", peer="01"}', values: 1x1500}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples:
+          - {labels: '{alertname="HypercubePeerSilent"}', value: 1}
+          - {labels: '{alertname="HypercubeRepairBehind"}', value: 1}
+          - {labels: '{alertname="HypercubeScrubOverdue"}', value: 1}
+
+  - name: damage is reported for an hour, also if it was found at the start
+    interval: 1m
+    input_series:
+      - {series: 'hcube_damage_found_total{pod="a"}', values: 1x90 2x30}
+    promql_expr_test:
+      - {expr: 'absent(ALERTS{alertname="HypercubeDamageFound"})', eval_time: 10m}
+      - {expr: ALERTS, eval_time: 70m}
+      - {expr: 'absent(ALERTS{alertname="HypercubeDamageFound"})', eval_time: 100m}
+
   - name: the operator loses its leader, and later disappears
     interval: 1m
     input_series:

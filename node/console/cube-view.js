@@ -1,10 +1,10 @@
 // The view of the hypercube: is it well, who leads, what moves, and what another number of peers would change.
 
 import { coloured, cubePicture } from "./cube.js";
-import { cluster, disks } from "./data.js";
+import { cluster, disks, findings } from "./data.js";
 import { h } from "./dom.js";
 import { bytes, counted } from "./format.js";
-import { isLocal, leadership, summary } from "./health.js";
+import { capitalized, isLocal, leadership, summary } from "./health.js";
 import { form, vertexOf } from "./layout.js";
 import { matrixPicture } from "./matrix.js";
 import { diskUse, overview } from "./overview.js";
@@ -21,6 +21,12 @@ import { redraw } from "./redraw.js";
 const SLOTS_SHOWN_MAX = 1024;
 /** Pairs of peers between which replicas move. More would hide the cube. */
 const FLOWS_SHOWN_MAX = 16;
+
+/** The caption of a running peer with a finding. @type {Record<string, string>} */
+const ILLNESSES = {
+  "peer-silent": "silent", "packet-loss": "lossy", "disk-stalled": "disk hangs", "disk-slow": "slow disk", "disk-almost-full": "low space",
+  "disk-full": "disk full", "damage": "damage", "log-lost": "damage", "clock-off": "clock off",
+};
 
 /** @type {number | null} */
 let selected = null;
@@ -72,6 +78,9 @@ export function clusterScene(state, { selected: chosen = null, slot = null } = {
       flows.set(`${source} ${target}`, flow);
     }
   }
+  const found = findings.current ?? [];
+  const broken = found.filter(({ peers }) => peers.length === 2)
+    .map(({ peers: [a, b], cause, detail }) => ({ a: vertexOf(a), b: vertexOf(b), isLossy: cause === "packet-loss", title: capitalized(detail) }));
   return {
     dimension: state.dimension,
     title: `${counted(state.members.length, "peer")} in ${counted(state.dimension, "dimension")}`,
@@ -79,12 +88,14 @@ export function clusterScene(state, { selected: chosen = null, slot = null } = {
       const { leads = 0, isKnown = true } = counts.get(label) ?? {};
       const names = { up: `leads ${leads}${isKnown ? "" : "+"}`, down: "down", unknown: "not known", joining: "joining", leaving: "leaving" };
       const mark = slot?.leader === label ? "leader" : slot?.replicas.includes(label) ? "replica" : undefined;
-      return { vertex, state: condition, caption: names[condition], load: condition === "down" ? 0 : leads / busiest, mark };
+      const illness = found.map(({ peers, cause }) => peers.join() === label && ILLNESSES[cause]).find(Boolean);
+      return { vertex, state: illness ? "ill" : condition, caption: illness || names[condition], load: condition === "down" ? 0 : leads / busiest, mark };
     }),
     edges: state.edges.map(([first, second]) => {
       const [a, b] = [vertexOf(first), vertexOf(second)];
       return { a, b, state: down.has(a) || down.has(b) ? "cut" : "" };
     }),
+    broken,
     flows: [...flows.values()].sort((a, b) => b.slots - a.slots).slice(0, FLOWS_SHOWN_MAX),
     selected: chosen,
   };
@@ -149,6 +160,8 @@ function peerPanel(state, vertex) {
     h("h2", {}, "Peer ", h("span", { class: "digits" }, coloured(member.label, 0, "span"))),
     h("dl", {},
       h("dt", {}, "State"), h("dd", { class: member.state }, names[member.state]),
+      (findings.current ?? []).filter(({ peers, cause }) => peers.includes(member.label) && cause !== "peer-down")
+        .map(({ detail }) => [h("dt", {}, "Finding"), h("dd", {}, capitalized(detail))]),
       h("dt", {}, "Leads"), h("dd", {}, `${counted(leads, "slot")}${isKnown ? "" : ", or more"}`),
       h("dt", {}, "Holds"), h("dd", {}, `replicas of ${counted(holds, "slot")}`),
       h("dt", {}, "Disk"), h("dd", {}, diskUse(disk)),

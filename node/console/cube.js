@@ -21,6 +21,7 @@ import { INNER_DIGITS, digitBetween, form, frame, labelOf, middle, place } from 
  * @property {ScenePeer[]} peers
  * @property {{ a: number, b: number, state: string }[]} edges
  * @property {{ from: number, to: number, slots: number }[]} flows replicas that are copied
+ * @property {{ a: number, b: number, isLossy: boolean, title: string }[]} [broken] bad links between running peers
  * @property {number | null} selected
  * @property {string} title
  * @property {Description[]} [route] the way of a message, which is drawn over the edges
@@ -74,6 +75,7 @@ export function cubePicture(scene) {
     isNested && ribbons(scene, view),
     edges(scene, view),
     scene.flows.map((flow) => flowPath(flow, view)),
+    (scene.broken ?? []).map((link) => brokenLink(link, view)),
     scene.route ?? [],
     peers.map((peer, index) => peerNode(peer, scene, view, captions[index])));
 }
@@ -165,6 +167,24 @@ export function arc(from, to, bend = 0.16) {
 function flowPath({ from, to, slots }, view) {
   return h("path", { key: `flow ${from} ${to}`, class: "flow", d: arc(view.at(from), view.at(to)), "stroke-width": Math.min(2 + slots / 2, 7) },
     h("title", {}, `Copying ${counted(slots, "replica")}`));
+}
+
+/**
+ * Covers its edge. Peers with a common slot also have links that are no edges.
+ * @param {NonNullable<Scene["broken"]>[number]} link
+ * @param {ReturnType<typeof projection>} view
+ */
+function brokenLink({ a, b, isLossy, title }, view) {
+  const [from, to] = [view.at(a), view.at(b)];
+  const bend = digitBetween(a, b) >= 0 ? 0 : 0.2;
+  const d = arc(from, to, bend);
+  const [x, y] = [(from.x + to.x + (to.y - from.y) * bend) / 2, (from.y + to.y - (to.x - from.x) * bend) / 2];
+  return h("g", { key: `broken ${a} ${b}`, class: `broken ${isLossy ? "lossy" : ""}`, role: "img", "aria-label": title },
+    h("path", { class: "halo", d }),
+    h("path", { class: "wire", d }),
+    h("circle", { cx: x, cy: y, r: 12 }),
+    h("path", { d: `M${x} ${y}${isLossy ? "m0 -6v6m0 5v1" : "m-4 -4l8 8m0 -8l-8 8"}` }),
+    h("title", {}, title));
 }
 
 /**

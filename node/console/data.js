@@ -1,6 +1,6 @@
 // The data about peers and topics that several views share. It is read as long as the page is open.
 
-import { get, request } from "./api.js";
+import { get } from "./api.js";
 import { mayHaveHoles } from "./holes.js";
 import { Poll } from "./poll.js";
 import { INTERNAL_TOPIC, topicRows } from "./topic-figures.js";
@@ -38,8 +38,8 @@ export const disks = new Poll(async () => (await get("/v1/cluster/disks")).disks
 /** The load of the peers, and what has moved because of it. @type {Poll<import("./types.d.ts").Load>} */
 export const load = new Poll(() => get("/v1/cluster/load"), 10);
 
-/** Metrics of the peer that serves this page. @type {Poll<string>} */
-export const metrics = new Poll(async () => (await request("/metrics")).text(), 10);
+/** The problems of peers, links, disks and slots. @type {Poll<import("./types.d.ts").Finding[]>} */
+export const findings = new Poll(async () => (await get("/v1/cluster/health")).findings, 1);
 
 /** The peers and slots that were down at the last look. @type {string | undefined} */
 let outage;
@@ -47,7 +47,7 @@ let outage;
 cluster.whenRead = () => {
   const { members = [], slots = [] } = cluster.value ?? {};
   const now = `${members.filter(({ state }) => state === "down").map(({ label }) => label)} ${slots.filter((slot) => slot.majority_down).length}`;
-  if (outage !== undefined && now !== outage) for (const poll of [topics, disks]) poll.refresh();
+  if (outage !== undefined && now !== outage) for (const poll of [findings, topics, disks]) poll.refresh();
   outage = now;
 };
 

@@ -3,9 +3,10 @@
 import { get, topicPath } from "./api.js";
 import { closeDialog, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
+import { encodeBase64 } from "./draft.js";
 import { Filter } from "./filter.js";
 import { bytes, count, counted } from "./format.js";
-import { messageLine, storedHeaders } from "./headers.js";
+import { hasNullValue, messageLine, ownHeaders, storedHeaders } from "./headers.js";
 import { History } from "./history.js";
 import { hiddenMessages } from "./holes.js";
 import { failure } from "./parts.js";
@@ -18,6 +19,15 @@ import { waitingNotice } from "./transactions.js";
 const SCAN = 4000;
 /** The browser holds the file in memory. The search ends at this size. */
 const FILE_BYTES_MAX = 500e6;
+
+/** Headers with a null value are in the field `kafka`, as in a backup. @param {import("./types.d.ts").Message} message */
+function line(message) {
+  const headers = storedHeaders(message);
+  if (!headers.some(([, , isNull]) => isNull)) return messageLine(message, headers);
+  const exact = ownHeaders(message).map(([name, value, isNull]) =>
+    [encodeBase64(name), isNull ? null : typeof value === "string" ? encodeBase64(value) : value.base64]);
+  return messageLine({ ...message, kafka: { headers_base64: exact, has_value: !hasNullValue(message) } }, headers);
+}
 
 class Download {
   /** @type {Blob[]} */
@@ -45,7 +55,7 @@ class Download {
       this.history = new History(selection.topic, await fromStart(ranges, selection), true);
       while (this.isRunning && !this.history.isComplete && this.size < FILE_BYTES_MAX) {
         const matching = (await this.history.next(SCAN)).filter(filter.matches);
-        const part = new Blob(matching.map((message) => messageLine(message, storedHeaders(message))));
+        const part = new Blob(matching.map(line));
         this.parts.push(part);
         this.found += matching.length;
         this.size += part.size;

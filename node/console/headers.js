@@ -2,13 +2,13 @@
 
 /** @typedef {import("./types.d.ts").Message} Message */
 /** @typedef {import("./types.d.ts").HeaderValue} HeaderValue */
-/** @typedef {[name: string, value: HeaderValue]} Header */
+/** @typedef {[name: string, value: HeaderValue, isNull?: true]} Header */
 
 /** Marks an empty value as null. */
 export const NULL_VALUE = "hcube-null-value";
 /** Added by the peer to the messages of Kafka producers. It is not stored. */
 const PRODUCER_TIME = "hcube-producer-time-ms";
-/** Also added by the peer: the names of all headers, if the object does not have their order. */
+/** Also added by the peer: the names of all headers, if the object does not have their order. One in an array has a null value. */
 export const HEADER_ORDER = "hcube-order-of-headers";
 const BASE64 = "base64:";
 
@@ -40,13 +40,16 @@ export function storedHeaders({ headers }) {
   const values = new Map(Object.entries(headers).map(([name, all]) => [name, [all].flat()]));
   const names = parseOrder(values.get(HEADER_ORDER)?.at(-1)) ?? [...values].flatMap(([name, all]) => all.map(() => name));
   for (const all of values.values()) all.reverse();
-  return names.filter((name) => name !== PRODUCER_TIME).map((name) => [name, values.get(name)?.pop() ?? ""]);
+  return names.filter((name) => name !== PRODUCER_TIME).map((name) => {
+    const value = values.get(String(name))?.pop() ?? "";
+    return Array.isArray(name) ? [String(name), value, true] : [String(name), value];
+  });
 }
 
-/** @param {HeaderValue} [value] @returns {string[] | null} */
+/** @param {HeaderValue} [value] @returns {unknown[] | null} */
 function parseOrder(value) {
   try {
-    return typeof value === "string" ? JSON.parse(value).map(String) : null;
+    return typeof value === "string" ? [...JSON.parse(value)] : null;
   } catch {
     return null;
   }

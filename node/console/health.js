@@ -1,4 +1,4 @@
-// Finds problems in what the API returns, and says in one sentence whether the hypercube is well.
+// Shows the findings of the peers, finds problems of groups and transactions, and says in one sentence whether the hypercube is well.
 
 import { count, counted, duration, listed, plural, shellWord } from "./format.js";
 import { address, groupAddress } from "./router.js";
@@ -26,8 +26,6 @@ const STANDSTILL_SECONDS = 600;
 const TRANSACTION_MS_MAX = 300_000;
 /** The same for a transaction behind which messages wait. */
 const BLOCKING_MS_MAX = 30_000;
-/** As in the alert HypercubeClockOff, in seconds. */
-const CLOCK_OFFSET_MAX = 10;
 
 /**
  * Whether the peer that reported the hypercube has a copy of a slot. Only then it knows for sure whether there is a leader.
@@ -54,68 +52,34 @@ export function leadership(cluster, slot) {
   return slot.majority_down || slot.majority_lost || isHeldByReporter(cluster, slot) ? "leaderless" : "unknown";
 }
 
+/** @param {string} text */
+export function capitalized(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
 /**
+ * The findings of the peers, without their advice.
  * @param {Cluster} cluster
+ * @param {import("./types.d.ts").Finding[]} findings
  * @param {string[]} [down] the topics that have partitions without a leader
  * @returns {Problem[]}
  */
-export function clusterProblems(cluster, down = []) {
-  const { slots, members, rebalance } = cluster;
-  const all = counted(slots.length, "slot");
-  const lost = slots.filter((slot) => slot.majority_lost).length;
-  const stopped = slots.filter((slot) => slot.majority_down && !slot.majority_lost).length;
-  const leaderless = slots.filter((slot) => leadership(cluster, slot) === "leaderless").length - lost - stopped;
-  /** @type {Problem[]} */
-  const problems = [];
-  if (lost > 0) {
-    problems.push({
-      level: "bad",
-      title: `${count(lost)} of ${all} lost the disks of most replicas`,
-      reason: "They accept no messages until one of these disks is back, or an administrator continues with the remaining replicas.",
-      runbook: "lost-disks",
-      commands: ["hcube cluster unsafe-recover --help"],
-    });
-  }
-  if (stopped > 0) {
-    problems.push({
-      level: "bad",
-      title: `${count(stopped)} of ${all} ${plural(stopped, "accepts", "accept")} no messages`,
-      reason: "Most of their peers are down. As soon as these run again, the slots continue, and no message is lost.",
-      runbook: "hypercubegroupswithoutleader",
-      commands: ["hcube cluster status"],
-    });
-  }
-  if (leaderless > 0) {
-    problems.push({
-      level: "warning",
-      title: `${count(leaderless)} of ${all} ${plural(leaderless, "has", "have")} no leader`,
-      reason: "Publishes to them wait for an election, which usually takes less than a second.",
-      runbook: "hypercubegroupswithoutleader",
-      commands: ["hcube cluster status --watch"],
-    });
-  }
-  if (problems.length > 0 && down.length > 0) problems[0].topics = down;
-  for (const member of members.filter(({ state }) => state === "down")) {
-    problems.push({
-      level: "warning",
-      title: `Peer ${member.label} is down`,
-      reason: stopped + lost > 0 ? "Slots without a majority wait for it. The other peers have taken over its remaining slots."
-        : "The other peers have taken over, and nothing is lost. Another failure may leave slots without a majority.",
-      runbook: "hypercubepeerdown",
-      commands: [isLocal(member) ? `hcube local start ${member.label}` : "hcube doctor"],
-      link: `#/peers/${member.label}`,
-    });
-  }
-  if (rebalance.paused) {
-    problems.push({
-      level: "warning",
-      title: "Moves of replicas are paused",
-      reason: `${counted(rebalance.moving + rebalance.waiting, "slot")} would move. New peers receive no replicas, and peers cannot leave.`,
-      runbook: "hypercubeslotsunderreplicated",
-      commands: ["hcube cluster rebalance --resume"],
-    });
-  }
-  return problems;
+export function clusterProblems(cluster, findings, down = []) {
+  const outage = findings.find(({ cause }) => ["majority-lost", "majority-down", "no-leader"].includes(cause));
+  return findings.filter(({ level }) => level !== "advice").map((finding) => {
+    const { cause, level, peers: [peer], detail, effect, next_step: step, runbook } = finding;
+    const isStopped = cause === "peer-down" && cluster.members.some((member) => member.label === peer && isLocal(member));
+    const command = isStopped ? `hcube local start ${peer}` : step.startsWith("hcube ") && step;
+    return {
+      level: level === "critical" ? "bad" : "warning",
+      title: capitalized(detail),
+      reason: command ? effect : `${effect} ${capitalized(step.replaceAll("`", ""))}.`,
+      runbook,
+      commands: [command || "hcube doctor"],
+      link: peer && `#/peers/${peer}`,
+      topics: finding === outage && down.length > 0 ? down : undefined,
+    };
+  });
 }
 
 /**
@@ -202,36 +166,6 @@ export function transactionProblems(transactions, waitingIn) {
       link: shown && address(["topics", shown, "details"]),
     }];
   });
-}
-
-/** @param {import("./types.d.ts").Disk[]} disks @returns {Problem[]} */
-export function diskProblems(disks) {
-  return disks.filter(({ full }) => full).map(({ label }) => ({
-    level: "bad",
-    title: `The disk of peer ${label} is full`,
-    reason: "Publishes to its slots fail with disk-full, and their consumer groups get no messages. Reads, retention and deletions still work.",
-    runbook: "hypercubediskfull",
-    commands: ["hcube topic alter TOPIC --retention-age 3d"],
-    link: "#/peers",
-  }));
-}
-
-/**
- * The clock of the peer that serves this page, from its metrics.
- * @param {string} metrics
- * @param {string} label
- * @returns {Problem[]}
- */
-export function clockProblems(metrics, label) {
-  const offset = Number(/^hcube_clock_offset_seconds (.+)$/m.exec(metrics)?.[1] ?? 0);
-  if (Math.abs(offset) <= CLOCK_OFFSET_MAX) return [];
-  return [{
-    level: "warning",
-    title: `The clock of peer ${label} is ${duration(Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}`,
-    reason: "One wrong clock does no harm, because hcube uses the time of the majority.",
-    runbook: "hypercubeclockoff",
-    commands: ["timedatectl"],
-  }];
 }
 
 /** The name of a topic in a list of those that an outage touches. @param {string} topic */

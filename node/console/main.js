@@ -3,7 +3,7 @@
 import { access, useToken } from "./api.js";
 import { openCommandLine } from "./command-line.js";
 import cubeView from "./cube-view.js";
-import { cluster, disks, metrics, topics, transactions } from "./data.js";
+import { cluster, disks, findings, topics, transactions } from "./data.js";
 import { closeDialog, drawDialog, isDialogOpen, openHelp } from "./dialogs.js";
 import { draw, h } from "./dom.js";
 import { count, duration } from "./format.js";
@@ -177,6 +177,6 @@ addEventListener("hashchange", () => {
   closeDialog();
   navigate();
 });
-for (const poll of [cluster, topics, ...groupPolls, disks, metrics, transactions]) poll.start();
+for (const poll of [cluster, topics, ...groupPolls, disks, findings, transactions]) poll.start();
 setInterval(redraw, CLOCK_MS);
 navigate();

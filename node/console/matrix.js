@@ -6,12 +6,12 @@ import { digitBetween, labelOf, matrixColumns } from "./layout.js";
 /** @typedef {import("./cube.js").Scene} Scene */
 
 /** Cells are too small for words. @type {Record<string, string>} */
-const SIGNS = { unknown: "?", joining: "new", leaving: "out", gone: "−" };
+const SIGNS = { ill: "!", unknown: "?", joining: "new", leaving: "out", gone: "−" };
 const CELL = { width: 52, height: 34 };
 const HEADER = { width: 62, height: 30 };
 
 /** @param {Scene} scene */
-export function matrixPicture({ dimension, peers, selected, title }) {
+export function matrixPicture({ dimension, peers, selected, title, broken = [] }) {
   const columns = matrixColumns(dimension);
   const columnDigits = Math.log2(columns);
   const rows = (1 << dimension) / columns;
@@ -30,7 +30,8 @@ export function matrixPicture({ dimension, peers, selected, title }) {
     peers.map(({ vertex, state, caption, load, mark }) => {
       const label = labelOf(vertex, dimension);
       const isNear = selected !== null && digitBetween(vertex, selected) >= 0;
-      const classes = `peer ${state} ${mark ?? ""} ${selected === vertex ? "selected" : ""} ${isNear ? "near" : ""}`;
+      const hasBadLink = broken.some(({ a, b }) => a === vertex || b === vertex);
+      const classes = `peer ${hasBadLink ? "ill" : state} ${mark ?? ""} ${selected === vertex ? "selected" : ""} ${isNear ? "near" : ""}`;
       const box = { x: x(vertex % columns) + 2, y: y(Math.floor(vertex / columns)) + 2, width: width - 4, height: height - 4, rx: 5 };
       return h("a", { key: vertex, href: selected === vertex ? "#/" : `#/peers/${label}`, class: classes },
         h("rect", { class: "disc", ...box, style: { "--load": String(load) } }),

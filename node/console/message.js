@@ -134,8 +134,8 @@ function headers(shown) {
   const cut = (text) => (text === "" ? h("i", {}, "empty") : h("bdi", {}, visible(text.slice(0, HEADER_LENGTH_MAX)), text.length > HEADER_LENGTH_MAX && " ..."));
   return [
     h("h3", {}, "Headers"),
-    h("dl", { class: "headers mono" }, all.slice(0, HEADERS_MAX).map(([name, content]) =>
-      [h("dt", {}, cut(name)), h("dd", {}, typeof content === "string" ? cut(content) : [bytesText(content.base64), h("small", {}, " bytes")])])),
+    h("dl", { class: "headers mono" }, all.slice(0, HEADERS_MAX).map(([name, content, isNull]) =>
+      [h("dt", {}, cut(name)), h("dd", {}, isNull ? h("i", {}, "null") : typeof content === "string" ? cut(content) : [bytesText(content.base64), h("small", {}, " bytes")])])),
     all.length > HEADERS_MAX && h("p", { class: "hint" }, `The first ${count(HEADERS_MAX)} of ${counted(all.length, "header")} are shown. A download has all.`),
   ];
 }

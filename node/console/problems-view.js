@@ -1,10 +1,10 @@
 // Problems, each with its reason, a command to copy and its runbook.
 
 import { request } from "./api.js";
-import { cluster } from "./data.js";
+import { cluster, findings } from "./data.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { touchedName } from "./health.js";
+import { capitalized, touchedName } from "./health.js";
 import { markdown, section } from "./markdown.js";
 import { command, empty, loading, notices } from "./parts.js";
 import { gaps, problems } from "./problems.js";
@@ -65,14 +65,15 @@ export default {
     if (!cluster.value) return loading(cluster, "Asking the peer ...");
     const found = problems();
     const missing = gaps();
+    const advice = (findings.current ?? []).filter(({ level }) => level === "advice").slice(0, SHOWN_MAX);
     const none = cluster.isStale ? "The state is unknown" : missing.length > 0 ? "No problem known" : "No problems found";
     return h("div", { class: "problems" },
       h("h1", {}, found.length === 0 ? none : found.length === 1 ? "One problem" : `${count(found.length)} problems`),
       h("ul", {}, found.slice(0, SHOWN_MAX).map(drawProblem)),
       found.length > SHOWN_MAX && h("p", { class: "hint" }, `The first ${count(SHOWN_MAX)} are shown. `, h("a", { href: "#/groups?sort=-behind" }, "List all groups")),
-      notices(missing),
+      notices([...missing, ...advice.map(({ detail, effect }) => `${capitalized(detail)}. ${effect}`)]),
       h("div", { class: "more" },
-        h("p", {}, `This page checks peers, slots, disks, transactions, consumer groups, and the clock of peer ${cluster.value.reported_by}. This command also compares all versions and clocks:`),
+        h("p", {}, "This page checks peers, links, disks, clocks, slots, transactions and consumer groups. This command also compares versions, and finds peers that run but are cut off:"),
         command("hcube doctor")));
   },
 };

@@ -1,8 +1,8 @@
 // All problems that the shared data shows.
 
-import { cluster, disks, metrics, topics, transactions } from "./data.js";
+import { cluster, disks, findings, topics, transactions } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
-import { clockProblems, clusterProblems, diskProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
+import { clusterProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
 import { blockedLag } from "./transactions.js";
 
@@ -12,12 +12,10 @@ export function problems() {
   if (!state) return [];
   const down = [...(topics.value?.values() ?? [])].filter((topic) => topic.down.length > 0).map(({ name }) => name)
     .sort((a, b) => Number(a === INTERNAL_TOPIC) - Number(b === INTERNAL_TOPIC));
-  const ofCluster = clusterProblems(state, down);
+  const ofCluster = clusterProblems(state, findings.current ?? [], down);
   return [
     ...ofCluster,
     ...topicProblems(down, ofCluster),
-    ...diskProblems(disks.current ?? []),
-    ...clockProblems(metrics.current ?? "", state.reported_by),
     ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0),
     ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), blockedLag),
   ];
@@ -26,6 +24,7 @@ export function problems() {
 /** Sentences about data that is missing, and may hide problems. */
 export function gaps() {
   return [
+    ...(findings.current ? [] : ["The health of the peers is not known."]),
     ...(topics.isStale ? ["The topics cannot be read."] : []),
     ...(transactions.isStale ? ["The transactions cannot be read."] : []),
     ...(disks.isStale ? ["The disks cannot be read."] : []),

@@ -10,6 +10,16 @@ export type Child = Description | string | number | null | undefined | false | C
 
 export type MemberState = "up" | "down" | "unknown" | "joining" | "leaving";
 
+export interface Finding {
+  cause: string;
+  level: "advice" | "warning" | "critical";
+  peers: string[];
+  detail: string;
+  effect: string;
+  next_step: string;
+  runbook: string;
+}
+
 export interface Member {
   label: string;
   vertex: number;

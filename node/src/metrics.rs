@@ -15,10 +15,14 @@ use prometheus_client::registry::{Registry, Unit};
 
 mod auth;
 mod compaction;
+mod disk;
 mod groups;
+mod health;
 mod http;
 mod kafka_groups;
+mod series;
 mod threads;
+mod topics;
 mod transactions;
 mod zones;
 
@@ -84,12 +88,14 @@ pub struct Metrics {
     compaction: compaction::CompactionMetrics,
     transactions: transactions::TransactionMetrics,
     pub(crate) threads: threads::ThreadMetrics,
+    pub(crate) health: health::HealthMetrics,
+    pub(crate) disk: disk::DiskMetrics,
+    pub(crate) topics: topics::TopicMetrics,
     links_up: Gauge,
     members: Family<StateLabel, Gauge>,
     members_draining: Gauge,
     slots_moving: Gauge,
     slots_waiting: Gauge,
-    slots_under_replicated: Gauge,
     slots_without_majority: Gauge,
     forced_recoveries: Gauge,
     rebalancing_paused: Gauge,
@@ -158,12 +164,14 @@ impl Metrics {
             compaction: compaction::CompactionMetrics::default(),
             transactions: transactions::TransactionMetrics::default(),
             threads: threads::ThreadMetrics::default(),
+            health: health::HealthMetrics::default(),
+            disk: disk::DiskMetrics::default(),
+            topics: topics::TopicMetrics::default(),
             links_up: Gauge::default(),
             members: Family::default(),
             members_draining: Gauge::default(),
             slots_moving: Gauge::default(),
             slots_waiting: Gauge::default(),
-            slots_under_replicated: Gauge::default(),
             slots_without_majority: Gauge::default(),
             forced_recoveries: Gauge::default(),
             rebalancing_paused: Gauge::default(),
@@ -206,6 +214,9 @@ impl Metrics {
         r.register_with_unit("deleted_records", "Size of deleted records in sorted files; their space is freed when the files are merged", Unit::Bytes, self.dead_bytes.clone());
         self.compaction.register(r);
         self.transactions.register(r);
+        self.health.register(r);
+        self.disk.register(r);
+        self.topics.register(r);
         r.register("requests_in_flight", "Requests in flight, including forwarded ones", self.requests_in_flight.clone());
         r.register("polls_shared", "Polls answered with the data of another poll, instead of a request to the leader", self.polls_shared.clone());
         r.register("links_up", "Peers with an established link", self.links_up.clone());
@@ -213,8 +224,7 @@ impl Metrics {
         r.register("members_draining", "Members that are being drained", self.members_draining.clone());
         r.register("slots_moving", "Slots whose replicas are being moved", self.slots_moving.clone());
         r.register("slots_waiting", "Slots that wait to be moved", self.slots_waiting.clone());
-        r.register("slots_under_replicated", "Slots with fewer replicas than configured; a replica on a peer that is down still counts", self.slots_under_replicated.clone());
-        r.register("slots_without_majority", "Slots that accept no messages, because most of their voters have lost their disks or are down", self.slots_without_majority.clone());
+        r.register("slots_without_majority", "Slots that accept no messages, because most of their voters have lost their disks or are down; of the latter, only those with a replica on this peer", self.slots_without_majority.clone());
         r.register("forced_recoveries", "Forced recoveries of slots and metadata without a majority, since the hypercube was created", self.forced_recoveries.clone());
         r.register("rebalancing_paused", "1 while rebalancing is paused", self.rebalancing_paused.clone());
         r.register_with_unit("link_sent", "Bytes sent to other peers", Unit::Bytes, self.link_sent_bytes.clone());
@@ -283,7 +293,6 @@ impl Metrics {
         self.members_draining.set(count(MemberState::Leaving));
         self.slots_moving.set(rebalance.moving.into());
         self.slots_waiting.set(rebalance.waiting.into());
-        self.slots_under_replicated.set(rebalance.under_replicated.into());
         self.slots_without_majority.set(rebalance.without_majority.into());
         self.forced_recoveries.set(i64::try_from(forced_recoveries).unwrap_or(i64::MAX));
         self.rebalancing_paused.set(rebalance.paused.into());
@@ -416,7 +425,6 @@ mod tests {
             "hcube_members_draining 1",
             "hcube_slots_moving 3",
             "hcube_slots_waiting 7",
-            "hcube_slots_under_replicated 1",
             "hcube_slots_without_majority 2",
             "hcube_forced_recoveries 5",
             "hcube_rebalancing_paused 1",

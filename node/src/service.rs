@@ -9,6 +9,7 @@ pub(crate) mod kafka_groups;
 pub(crate) mod limits;
 pub(crate) mod publish;
 pub(crate) mod reads;
+pub(crate) mod scrape;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod topics;

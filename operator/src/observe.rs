@@ -12,6 +12,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hcube_api::Code;
 use hcube_api::cluster::{Cluster, SlotPlacement};
+use hcube_api::health::ClusterHealth;
 use hcube_core::ids::ClusterId;
 use hcube_crd::Hypercube;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -176,10 +177,43 @@ async fn cluster_view(
             confirm_majorities(context, &mut placement, observed, peers).await;
             let has_balancing = placement.feature_level >= hcube_core::feature::BALANCING;
             let balancing = if has_balancing { context.peers.balancing(peer).await.ok() } else { None };
-            return Some(ObservedCluster { members, cluster: placement, balancing });
+            let health = request_health(context, &placement, observed, peers).await;
+            return Some(ObservedCluster { members, cluster: placement, balancing, health });
         }
     }
     None
+}
+
+/// Asks ready members until one has the reports of a majority. Usually that is the first one.
+async fn request_health(
+    context: &Context,
+    cluster: &Cluster,
+    observed: &ObservedState,
+    peers: &[PeerEndpoint],
+) -> Option<ClusterHealth> {
+    if cluster.feature_level < hcube_core::feature::HEALTH_REPORTS {
+        return None;
+    }
+    let ready = cluster.members.iter().filter_map(|member| {
+        let vertex = member.vertex.0;
+        let identity = observed.identity(vertex).filter(|_| observed.is_ready(vertex))?;
+        let ip = observed.pods.get(&vertex)?.ip.as_ref()?;
+        let is_member =
+            identity.cluster_id == Some(cluster.cluster_id) && identity.node_id == Some(member.node_id);
+        Some((member.label.clone(), peers.iter().find(|peer| is_member && peer.ip == *ip)?))
+    });
+    let (running, endpoints): (Vec<_>, Vec<_>) = ready.unzip();
+    let mut results = Vec::<ClusterHealth>::new();
+    for (label, peer) in running.iter().zip(endpoints) {
+        let suffices = |health: &ClusterHealth| {
+            health.reporting.contains(label) || 2 * health.reporting.len() > cluster.members.len()
+        };
+        if !results.iter().any(suffices) {
+            // More attempts would delay the reconcile.
+            results.push(context.peers.health(peer).await.ok()?);
+        }
+    }
+    hcube_health::seen_from_outside(results, &running)
 }
 
 /// Sets `majority_down` of each slot that no replica confirms to have a majority. Requests the views of more peers

@@ -8,6 +8,7 @@ use hcube_api::access::AccessPolicy;
 use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
+use hcube_api::health::ClusterHealth;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{CreateTopic, MessageBytes, PatchTopic, TopicDetails, TopicSummary};
@@ -82,6 +83,7 @@ pub trait PeerClient: Send + Sync {
     ) -> BoxFuture<'a, Result<(), Error>>;
     fn members<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Members, Error>>;
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>>;
+    fn health<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ClusterHealth, Error>>;
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>>;
     fn change_members<'a>(
         &'a self,

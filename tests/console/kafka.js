@@ -65,10 +65,11 @@ export class KafkaClient {
    * @param {string} topic
    * @param {number} time
    * @param {{ id: string, producer: Buffer }} [transaction] with the producer's ID and epoch
+   * @param {number[]} [headers] encoded, with their number
    */
-  async publishNull(topic, time, transaction) {
+  async publishNull(topic, time, transaction, headers = [0]) {
     const sender = transaction ? [transaction.producer, int(4, 0)] : [int(14, -1)];
-    const record = Buffer.from([14, 0, 0, 0, 2, 0x6b, 1, 0]);
+    const record = Buffer.from([2 * (6 + headers.length), 0, 0, 0, 2, 0x6b, 1, ...headers]);
     const checked = Buffer.concat([int(2, transaction ? 0x10 : 0), int(4, 0), int(8, time), int(8, time), ...sender, int(4, 1), record]);
     const batch = sized(int(8, 0), sized(int(4, -1), int(1, 2), int(4, crc32c(checked)), checked));
     await this.#request(0, 3, [transaction ? text(transaction.id) : int(2, -1), int(2, -1), int(4, 10_000), int(4, 1), text(topic), int(4, 1), int(4, 0), batch], -22);

@@ -266,6 +266,22 @@ test("an outage names its topics, and no view draws their figures", { timeout: 6
   await page.context().close();
 });
 
+test("broken links and ill peers are drawn on the cube, and unknown health is not called well", { timeout: 4 * TIMEOUT }, async () => {
+  const { page, errors } = await openPage(browser);
+  const findings = [["link-down", "000", "001"], ["packet-loss", "010", "111"], ["disk-stalled", "100"]]
+    .map(([cause, ...peers]) => ({ cause, peers, level: "warning", detail: `${peers} ${cause}`, effect: "", next_step: "look", runbook: "health" }));
+  await page.route("**/v1/cluster/health", (route) => route.fulfill({ json: { findings } }));
+  await open(page, "#/");
+  await page.getByRole("heading", { name: "000,001 link-down" }).waitFor();
+  for (const name of ["000,001 link-down", "010,111 packet-loss"]) await page.getByRole("img", { name }).waitFor();
+  await page.getByRole("link", { name: "100 disk hangs" }).waitFor();
+  await page.route("**/v1/cluster/health", (route) => route.abort());
+  await open(page, "#/problems");
+  await page.getByText("The health of the peers is not known.").waitFor();
+  assert.deepEqual(errors, []);
+  await page.context().close();
+});
+
 test("a killed and a new peer appear while the page is open", { timeout: 4 * TIMEOUT }, async () => {
   const { page, errors } = await openPage(browser);
   await open(page, "#/");

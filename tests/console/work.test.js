@@ -255,3 +255,16 @@ inPage("headers keep their order when a message is published again", async (page
   await page.locator("dl.headers").waitFor();
   assert.equal(await page.locator("dl.headers").textContent(), "z172z3");
 });
+
+inPage("a download distinguishes a null header from an empty one", async (page) => {
+  await create("nulls");
+  await kafka.publishNull("nulls", Date.now(), undefined, [4, 2, 0x61, 1, 2, 0x62, 0]);
+  await open(page, "#/topics/nulls");
+  await press(page, "Download");
+  const [file] = await Promise.all([page.waitForEvent("download"), press(page, "Save")]);
+  const path = await file.path();
+  assert.deepEqual(JSON.parse(await readFile(path, "utf8")).kafka, { headers_base64: [["YQ==", null], ["Yg==", ""]], has_value: false });
+  await hypercube.hcube("publish", "nulls", "--file", path);
+  const [first, again] = (await hypercube.send("GET", "/v1/topics/nulls/messages")).messages;
+  assert.deepEqual(content(again), content(first));
+});

@@ -30,7 +30,8 @@ SENT_BY = {
 
 LEFT_OUT = {
     "describes peers, which the model does not have":
-        "health ready openApi describeCluster listDisks measureLoad planCluster listConnections describeSettings DescribeCluster",
+        "health ready openApi describeCluster assessHealth listDisks measureLoad "
+        "planCluster listConnections describeSettings DescribeCluster",
     "reports bytes, which depend on the storage format": "measureTopic DescribeLogDirs",
     "the model has one user, who logs in only with --tls": "checkAccess exchangeToken SaslHandshake SaslAuthenticate",
     "has a constant response":

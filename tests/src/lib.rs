@@ -21,6 +21,7 @@ pub mod netns;
 pub mod network;
 pub mod process;
 pub mod program;
+pub mod prometheus;
 pub mod publisher;
 pub mod raw;
 pub mod reading;

@@ -47,6 +47,7 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-crd", 1),
     ("hcube-consensus", 2),
     ("hcube-client", 2),
+    ("hcube-health", 2),
     ("hcube-broker", 3),
     ("hcube-examples", 3),
     ("hcube-load", 3),
@@ -71,6 +72,7 @@ const PURE: &[(&str, &str)] = &[
     ("hcube-consensus", "crates/consensus/src/"),
     ("hcube-broker", "crates/broker/src/"),
     ("hcube-coordinator", "crates/coordinator/src/"),
+    ("hcube-health", "crates/health/src/"),
 ];
 const IO_CRATES: &[&str] = &["axum", "rand", "reqwest", "rustix", "tempfile", "tokio"];
 const IO_CALLS: &[&str] =

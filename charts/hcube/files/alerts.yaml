@@ -3,8 +3,28 @@ groups:
 # Metrics of the peers. The chart's PodMonitor adds the labels namespace, hypercube and pod.
 - name: hcube
   rules:
+    # The findings of the peers with most reports. A peer that is cut off takes all others for stopped.
+    - record: hypercube:findings
+      expr: |-
+        max by (namespace, hypercube, cause, peer, other_peer) (
+          hcube_health_findings and on (namespace, hypercube, instance)
+          hcube_health_reports == on (namespace, hypercube) group_left () max by (namespace, hypercube) (hcube_health_reports)
+        )
+    - alert: HypercubeDown
+      # A target is a peer if it has the label hypercube, or had the metrics of one.
+      expr: |-
+        max by (namespace, hypercube) (
+          up{hypercube!=""} or up and on (job, instance) present_over_time(hcube_groups[1w])
+        ) == 0
+      for: 2m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'No peer of {{ $labels.namespace }}/{{ $labels.hypercube }} responds'
+        description: 'All peers are down, or Prometheus cannot reach them. No other alert about them can fire. Run `hcube doctor`.'
+        runbook_url: docs/runbooks.md#hypercubedown
     - alert: HypercubeSlotsUnderReplicated
-      expr: max by (namespace, hypercube) (hcube_slots_under_replicated) > 0
+      expr: min by (namespace, hypercube) (hcube_slots_under_replicated unless hcube_groups == 0) > 0
       for: 15m
       labels:
         severity: warning
@@ -13,7 +33,10 @@ groups:
         description: 'Another failure may leave these slots without a majority. `hcube cluster status` shows the missing peers.'
         runbook_url: docs/runbooks.md#hypercubeslotsunderreplicated
     - alert: HypercubeGroupsWithoutLeader
-      expr: max by (namespace, hypercube) (hcube_groups_without_leader) > 0
+      # The second line is for peers of earlier versions.
+      expr: |-
+        max by (namespace, hypercube) (hypercube:findings{cause=~"no-leader|majority-down|majority-lost"})
+        or max by (namespace, hypercube) (hcube_groups_without_leader) > 0 unless on (namespace, hypercube) hcube_health_reports
       for: 2m
       labels:
         severity: critical
@@ -22,14 +45,81 @@ groups:
         description: 'Publishes to these slots fail until a majority of their replicas is available. `hcube cluster status` shows the missing peers.'
         runbook_url: docs/runbooks.md#hypercubegroupswithoutleader
     - alert: HypercubePeerDown
-      expr: max by (namespace, hypercube) (hcube_members{state="down"}) > 0
+      # The second line is for peers of earlier versions.
+      expr: |-
+        hypercube:findings{cause="peer-down"} unless on (namespace, hypercube, peer) hcube_health_reports
+        or max by (namespace, hypercube) (hcube_members{state="down"}) > 0 unless on (namespace, hypercube) hcube_health_reports
       for: 5m
       labels:
         severity: warning
       annotations:
-        summary: 'A peer of {{ $labels.namespace }}/{{ $labels.hypercube }} is down'
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is down'
         description: 'Other peers have taken over, but the cluster tolerates fewer failures. `kubectl -n {{ $labels.namespace }} get pods -l app.kubernetes.io/instance={{ $labels.hypercube }}` shows the pod.'
         runbook_url: docs/runbooks.md#hypercubepeerdown
+    - alert: HypercubePeerCutOff
+      expr: max without (cause) (hypercube:findings{cause="peer-down"}) and on (namespace, hypercube, peer) hcube_health_reports
+      for: 2m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} runs, but is cut off from the other peers'
+        description: 'It cannot serve its clients. Check firewall, routes and MTU between the peers.'
+        runbook_url: docs/runbooks.md#hypercubepeercutoff
+    - alert: HypercubePeerSilent
+      expr: hypercube:findings{cause="peer-silent"}
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is connected, but does not respond in time'
+        description: 'Check the processors, the memory and the network of its machine.'
+        runbook_url: docs/runbooks.md#hypercubepeersilent
+    - alert: HypercubeLinkDown
+      expr: hypercube:findings{cause="link-down"}
+      for: 5m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} cannot reach peer {{ $labels.other_peer }}'
+        description: 'Requests take a detour, but slots tolerate fewer failures. Check firewall and routes between the two peers.'
+        runbook_url: docs/runbooks.md#hypercubelinkdown
+    - alert: HypercubePacketLoss
+      # The finding comes and goes with the traffic.
+      expr: max_over_time(hypercube:findings{cause="packet-loss"}[2m])
+      for: 10m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} loses packets{{ with $labels.other_peer }} on its link to peer {{ . }}{{ end }}'
+        description: 'Messages that take this way are late. Check cables, interfaces and switches.'
+        runbook_url: docs/runbooks.md#hypercubepacketloss
+    - alert: HypercubeDiskStalled
+      expr: hypercube:findings{cause="disk-stalled"}
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} completes no sync'
+        description: 'The peer stores nothing. Check the volume and the log of the kernel.'
+        runbook_url: docs/runbooks.md#hypercubediskstalled
+    - alert: HypercubeDiskSlow
+      expr: max_over_time(hypercube:findings{cause="disk-slow"}[2m])
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is much slower than the others'
+        description: 'Other peers lead its slots. Check the volume, and the other programs that use it.'
+        runbook_url: docs/runbooks.md#hypercubediskslow
+    - alert: HypercubeDiskAlmostFull
+      expr: hypercube:findings{cause="disk-almost-full"}
+      for: 1m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is almost full'
+        description: 'When it is full, publishes fail. Enlarge it, or reduce the retention of topics.'
+        runbook_url: docs/runbooks.md#hypercubediskalmostfull
     - alert: HypercubeDiskFull
       expr: max by (namespace, hypercube, pod) (hcube_disk_full) == 1
       for: 1m
@@ -39,6 +129,55 @@ groups:
         summary: 'The volume of {{ $labels.namespace }}/{{ $labels.pod }} is full'
         description: 'The peer rejects publishes. Increase spec.storage.size, or reduce the retention of topics.'
         runbook_url: docs/runbooks.md#hypercubediskfull
+    - alert: HypercubeDamageFound
+      # increase() would miss the damage that a peer finds at its start.
+      expr: |-
+        max by (namespace, hypercube, pod) (
+          hcube_damage_found_total > 0 unless hcube_damage_found_total == hcube_damage_found_total offset 1h
+        )
+      for: 1m
+      labels:
+        severity: warning
+      annotations:
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} has found damage in its files within an hour'
+        description: 'The peer repairs it from other replicas, but its disk may be failing. `hcube doctor` shows whether the repair is complete.'
+        runbook_url: docs/runbooks.md#hypercubedamagefound
+    - alert: HypercubeRepairBehind
+      expr: hypercube:findings{cause="damage"}
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} has not repaired its damaged files'
+        description: 'A repair needs another replica and free space. `hcube doctor` shows what is missing.'
+        runbook_url: docs/runbooks.md#hypercuberepairbehind
+    - alert: HypercubeMessagesLost
+      expr: max by (namespace, hypercube, topic, partition) (hcube_lost_offsets) > 0
+      for: 1m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'No replica of {{ $labels.namespace }}/{{ $labels.hypercube }} has a good copy of {{ $value }} offsets in partition {{ $labels.partition }} of topic {{ $labels.topic }}'
+        description: 'Readers get an error there. `hcube topic skip-lost {{ $labels.topic }} --partition {{ $labels.partition }}` lets them continue without these messages.'
+        runbook_url: docs/runbooks.md#hypercubemessageslost
+    - alert: HypercubeLogLost
+      expr: max by (namespace, hypercube) (hypercube:findings{cause="log-lost"})
+      for: 2m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'The log of a slot of {{ $labels.namespace }}/{{ $labels.hypercube }} is damaged on too many replicas'
+        description: 'The slot accepts no messages. Start all peers. As the last resort, `hcube cluster scrub --accept-data-loss` continues with what is left.'
+        runbook_url: docs/runbooks.md#hypercubeloglost
+    - alert: HypercubeScrubOverdue
+      expr: hypercube:findings{cause="scrub-overdue"}
+      for: 1d
+      labels:
+        severity: warning
+      annotations:
+        summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is late with the check of its files'
+        description: 'Damage in messages that no client reads stays unnoticed. Run `hcube cluster scrub`.'
+        runbook_url: docs/runbooks.md#hypercubescruboverdue
     - alert: HypercubeSlotStateLarge
       expr: max by (namespace, hypercube) (hcube_slot_state_bytes / hcube_slot_state_limit_bytes) > 0.7
       for: 10m

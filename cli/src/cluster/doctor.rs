@@ -1,6 +1,7 @@
 //! `hcube doctor`: finds common problems of a hypercube, as seen from this machine.
 
 use anyhow::bail;
+use hcube_api::label::Label;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit;
 use hcube_cli_common::output::Output;
@@ -30,11 +31,16 @@ struct Finding {
     /// What to do about a problem, usually a command.
     #[serde(skip_serializing_if = "Option::is_none")]
     next_step: Option<String>,
+    /// The stable name of a problem of the hypercube's health.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    peers: Vec<Label>,
 }
 
 impl Finding {
     fn good(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, ok: true, detail: detail.into(), next_step: None }
+        Self { check, ok: true, detail: detail.into(), next_step: None, cause: None, peers: Vec::new() }
     }
 
     /// Nothing is broken, but something could be better.
@@ -43,7 +49,7 @@ impl Finding {
     }
 
     fn problem(check: &'static str, detail: impl Into<String>, next_step: impl Into<String>) -> Self {
-        Self { check, ok: false, detail: detail.into(), next_step: Some(next_step.into()) }
+        Self { ok: false, next_step: Some(next_step.into()), ..Self::good(check, detail) }
     }
 }
 
@@ -102,7 +108,8 @@ async fn check(connection: &Connection, findings: &mut Vec<Finding>) -> anyhow::
         return Ok(());
     }
     let client = connection.client()?;
-    findings.extend(peers::check(&client, &stopped).await);
+    let (found, client) = peers::check(client, &stopped).await;
+    findings.extend(found);
     // Without leaders, the groups cannot respond either.
     if findings.iter().all(|finding| finding.ok || finding.check != "slots") {
         findings.extend(groups::check(&client).await);
@@ -131,7 +138,7 @@ fn unusable(error: &anyhow::Error) -> Finding {
 fn render(findings: &[Finding], output: &Output) -> String {
     let width = findings.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
     let mut text = String::new();
-    for Finding { check, ok, detail, next_step } in findings {
+    for Finding { check, ok, detail, next_step, .. } in findings {
         let word = match (ok, next_step) {
             (true, None) => "ok     ",
             (true, Some(_)) => "advice ",

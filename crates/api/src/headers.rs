@@ -45,7 +45,7 @@ pub const ILL: &str = "hcube-ill";
 /// In a pull or a subscription: the zone of a reader that chooses its peer itself. The peer sends no redirect.
 pub const ZONE: &str = "hcube-zone";
 /// In a pull with `producer_time`: requests a last message header of this name wherever JSON would lose the order of the headers.
-/// Its value is a JSON array of their names.
+/// Its value is a JSON array of their names. The name of a header with a null value is in an array of its own.
 pub const HEADER_ORDER: &str = "hcube-order-of-headers";
 /// Prefix of message headers: `hcube-header-NAME` sets the header NAME. The value is percent-encoded.
 pub const HEADER_PREFIX: &str = "hcube-header-";

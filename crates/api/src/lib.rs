@@ -12,6 +12,7 @@ pub mod cut;
 pub mod error;
 pub mod groups;
 pub mod headers;
+pub mod health;
 pub mod json;
 pub mod kafka_groups;
 pub mod keys;

@@ -63,6 +63,8 @@ pub const CLUSTER: &str = "/v1/cluster";
 pub const LOAD: &str = "/v1/cluster/load";
 /// Disks of the members.
 pub const DISKS: &str = "/v1/cluster/disks";
+/// Problems of peers, links, disks and slots.
+pub const CLUSTER_HEALTH: &str = "/v1/cluster/health";
 /// Replica moves that another number of peers or replicas would cause.
 pub const PLAN: &str = "/v1/cluster/plan";
 /// Route from this peer to the leader of a partition.

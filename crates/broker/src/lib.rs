@@ -8,6 +8,7 @@ mod files;
 mod hosted;
 mod kernel;
 mod membership;
+mod monitor;
 mod peer;
 mod protocol;
 mod publish;

@@ -257,6 +257,7 @@ impl Router {
             Err(_)
                 | Ok(Answer::Pulled { .. }
                     | Answer::NodeStatus(_)
+                    | Answer::NodeHealth(_)
                     | Answer::MetadataStatus(_)
                     | Answer::Changed(Changed::MetadataRecovered { .. }))
         );

@@ -59,6 +59,8 @@ pub const EARLY_CLEARING: u32 = 4;
 pub const COMPACTION_REPORTS: u32 = 4;
 /// Peers that both support this level send each other pulses, by which they find ill peers.
 pub const PULSES: u32 = 4;
+/// Peers request what the others observe of their disks and links.
+pub const HEALTH_REPORTS: u32 = 4;
 /// Consumer groups store when their records have failed.
 pub const RETRY_TIMES: u32 = 4;
 /// Requests and responses between peers, and snapshots of the metadata, have tagged sections.

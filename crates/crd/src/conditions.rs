@@ -12,7 +12,7 @@ pub const STALLED: &str = "Stalled";
 pub const DRAINING: &str = "Draining";
 /// Replicas are moving between peers.
 pub const REBALANCING: &str = "Rebalancing";
-/// Peers or replicas are missing.
+/// Peers or replicas are missing or unusable.
 pub const DEGRADED: &str = "Degraded";
 
 /// Clients can connect that only know the certificate authority from before a rotation.

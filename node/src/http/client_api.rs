@@ -24,14 +24,11 @@ use super::{
     AppState, cluster, console, groups, kafka_groups, origin, peer, publish, publish_stream, publishers,
     pull, topics,
 };
-use crate::Handle;
 use crate::service::Service;
 use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;
-use crate::service::cluster::cluster_view::ClusterView;
-use crate::service::cluster::member_status::MemberStates;
 use crate::service::cluster::ready::{self, check_member};
-use crate::service::groups::update_metrics;
+use crate::service::scrape;
 
 /// Size of a form with a token, which is read before its sender is known.
 const FORM_BYTES_MAX: usize = 16 << 10;
@@ -188,8 +185,7 @@ async fn serve_public(service: &Service, operation: OperationId) -> Result<Respo
         }
         OperationId::Metrics => {
             if let Some(handle) = &handle {
-                update_member_metrics(service, handle).await;
-                update_metrics(service.node.metrics(), handle, service.config.timeout_ms).await;
+                scrape::update_metrics(service, handle).await;
             }
             let text = service.node.metrics().text();
             Ok(response::with_body(StatusCode::OK, media::PROMETHEUS, text.into_bytes()))
@@ -199,16 +195,6 @@ async fn serve_public(service: &Service, operation: OperationId) -> Result<Respo
         }
         _ => Ok(response::json(StatusCode::OK, &Health::ok())),
     }
-}
-
-/// Updates the metrics of members and slots, which are only computed when metrics are scraped.
-async fn update_member_metrics(service: &Service, handle: &Handle) {
-    let view = ClusterView::new(handle.status(), handle.meta());
-    // Without a plan the metrics keep their last values. The reason is in the log.
-    let Ok(plan) = service.plan_cache.plan(&view.meta).await else { return };
-    let states = MemberStates::new(&view);
-    let member_states = states.members().into_iter().map(|member| states.state(member));
-    service.node.metrics().update_members(member_states, states.figures(&plan), view.meta.losses.len());
 }
 
 /// Only the handlers of messages are not boxed. One function with all handlers would compile slowly.
@@ -301,6 +287,7 @@ async fn dispatch(
             cluster::describe(context.service, broker, context.parts.uri.query()).boxed().await
         }
         OperationId::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).boxed().await)),
+        OperationId::AssessHealth => cluster::assess(context.service, broker).boxed().await,
         OperationId::ListDisks => Ok(usage::disks(broker).boxed().await),
         OperationId::PlanCluster => {
             cluster::plan(plan_cache, broker, context.parts.uri.query()).boxed().await

@@ -36,7 +36,7 @@ impl GroupMetrics {
             expired: Family::default(),
         };
         registry.register("lag_messages", "Messages that a consumer group has not finished, in the partitions led by this peer", metrics.lag.clone());
-        registry.register_with_unit("lag", "Age of the oldest message that a consumer group has not finished; it also rises without one if a partition ends with a transaction", Unit::Seconds, metrics.lag_seconds.clone());
+        registry.register_with_unit("lag", "Age of the oldest message that a consumer group has not finished", Unit::Seconds, metrics.lag_seconds.clone());
         registry.register("in_flight_messages", "Messages that the consumers of a group are processing", metrics.in_flight.clone());
         registry.register("retrying_messages", "Failed messages that wait for another attempt", metrics.retrying.clone());
         registry.register("dead_messages", "Messages that a consumer group has given up", metrics.dead.clone());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_api::admin::{MemberStatus, Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::{Cluster, SlotPlacement};
+use hcube_api::health::ClusterHealth;
 use hcube_api::load::Balancing;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_crd::Amount;
@@ -109,6 +110,8 @@ pub struct ObservedCluster {
     pub cluster: Cluster,
     /// `None` if it is unknown, and below the feature level that it needs.
     pub balancing: Option<Balancing>,
+    /// Also `None` if it is unknown, and below the feature level that it needs.
+    pub health: Option<ClusterHealth>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

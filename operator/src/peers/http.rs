@@ -12,6 +12,7 @@ use hcube_api::access::AccessPolicy;
 use hcube_api::admin::{Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
+use hcube_api::health::ClusterHealth;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{TopicDetails, TopicPatch, TopicSummary};
@@ -53,6 +54,10 @@ impl PeerClient for HttpPeerClient {
 
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>> {
         with_client(peer, READ_TIMEOUT, |client| async move { client.cluster().await }.boxed()).boxed()
+    }
+
+    fn health<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ClusterHealth, Error>> {
+        with_client(peer, READ_TIMEOUT, |client| async move { client.cluster_health().await }.boxed()).boxed()
     }
 
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>> {

@@ -1,5 +1,7 @@
 //! Computes the conditions of a Hypercube from the observed state and the plan. Pure.
 
+mod findings;
+
 use hcube_api::admin::MemberStatus;
 use hcube_api::cluster::{MemberState, Rebalance};
 use hcube_crd::conditions::{ConditionDraft, DEGRADED, DRAINING, READY, REBALANCING, RECONCILING, STALLED};
@@ -218,6 +220,7 @@ fn degraded(
         let message = format!("{slots} fewer replicas than the replication factor {factor}; see {command}");
         problems.push(("UnderReplicated", message));
     }
+    problems.extend(findings::degrading(input, view));
     let is_joining = |member| member_state(input, member) == HypercubeMemberState::Joining;
     let is_starting =
         view.members.members.iter().any(is_joining) && summary(plan, Severity::Stalled).is_none();
@@ -229,7 +232,12 @@ fn degraded(
         (None, Some(ready)) => ConditionDraft::new(DEGRADED, true, &ready.reason, &ready.message),
         (None, None) => {
             let message = "all slots have their replicas, and the peers that hold them are available";
-            ConditionDraft::new(DEGRADED, false, "Complete", message)
+            ConditionDraft::new(
+                DEGRADED,
+                false,
+                "Complete",
+                message.to_owned() + &findings::warnings(input, view),
+            )
         }
         (Some((reason, _)), _) => {
             let message = problems.iter().map(|(_, message)| message.as_str()).collect::<Vec<_>>().join("; ");

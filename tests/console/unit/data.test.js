@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { clockProblems, clusterProblems, diskProblems, groupProblems, leadership, summary, topicProblems } from "../../../node/console/health.js";
+import { clusterProblems, groupProblems, leadership, summary, topicProblems } from "../../../node/console/health.js";
 import { takeNext } from "../../../node/console/history.js";
 import { StuckPartitions, addSample, catchUp } from "../../../node/console/lag.js";
 import { section } from "../../../node/console/markdown.js";
@@ -25,8 +25,11 @@ function cluster(changes) {
   });
 }
 
-/** @param {any} state */
-const level = (state) => summary(state, clusterProblems(state)).level;
+/** @param {string} cause @param {any} level */
+const finding = (cause, level) => ({ cause, level, peers: ["1"], detail: "found", effect: "", next_step: "look", runbook: "health" });
+
+/** @param {any} state @param {...any} findings */
+const level = (state, ...findings) => summary(state, clusterProblems(state, findings)).level;
 
 test("a leader is only missing if the peer would know it", () => {
   const state = cluster();
@@ -36,34 +39,31 @@ test("a leader is only missing if the peer would know it", () => {
   assert.equal(level(state), "good");
   state.slots[0].leader = null;
   assert.equal(leadership(state, state.slots[0]), "leaderless");
-  assert.equal(level(state), "warning");
 });
 
 test("what is not known is never called well", () => {
   const state = cluster();
   state.members[1].state = "unknown";
   assert.equal(level(state), "unknown");
-  state.members[1].state = "down";
-  assert.equal(level(state), "warning");
-  state.slots[0].majority_down = true;
-  assert.equal(level(state), "bad");
+});
+
+test("the findings of the peers decide", () => {
+  const state = cluster();
+  state.slots[1].leader = "1";
+  assert.deepEqual(["advice", "warning", "critical"].map((one) => level(state, finding("new", one))), ["good", "warning", "bad"]);
+  const [peer, slots] = clusterProblems(state, [finding("peer-down", "warning"), finding("no-leader", "warning")], ["t"]);
+  assert.deepEqual([peer.commands, peer.topics, slots.topics], [["hcube local start 1"], undefined, ["t"]]);
 });
 
 test("moves are no problem", () => {
   assert.equal(level(cluster({ rebalance: { paused: false, moving: 1, waiting: 2, under_replicated: 1 } })), "busy");
-  assert.equal(level(cluster({ rebalance: { paused: true, moving: 1, waiting: 2, under_replicated: 1 } })), "warning");
 });
 
 test("every problem has a runbook", () => {
   const runbooks = readFileSync(new URL("../../../docs/runbooks.md", import.meta.url), "utf8");
-  const state = cluster({ rebalance: { paused: true, moving: 0, waiting: 0, under_replicated: 0 } });
-  state.members[1].state = "down";
-  const slot = { state: "settled", arriving: [], leaving: [], readers: [], replicas: ["0"], leader: null };
-  state.slots = [slot, { ...slot, majority_down: true }, { ...slot, majority_lost: true }];
   const group = /** @type {any} */ ({ topic: "t", group: "g", lag: 5, lag_seconds: 7200, in_flight: 0, retrying: 1, dead: 2, expired: 3 });
-  const problems = [...clusterProblems(state), ...groupProblems([group]), ...topicProblems(["t"], []),
-    ...diskProblems([/** @type {any} */ ({ label: "1", full: true })]), ...clockProblems("hcube_clock_offset_seconds -61.4\n", "0")];
-  assert.equal(problems.length, 11);
+  const problems = [...groupProblems([group]), ...topicProblems(["t"], [])];
+  assert.equal(problems.length, 4);
   for (const { runbook, commands } of problems) {
     assert.ok(section(runbooks, runbook), runbook);
     assert.ok(commands.length > 0);

@@ -13,6 +13,7 @@ mod everyday;
 mod examples;
 mod failover;
 mod full_disk;
+mod health;
 mod ill_peers;
 mod images;
 mod kafka_clients;

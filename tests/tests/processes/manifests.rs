@@ -43,10 +43,13 @@ struct RegisteredMetric {
 /// The labels of a metric with the type `Family<LABELS, _>`, or an alias of it: the fields of the struct LABELS.
 fn labels(source: &str, declared: &str) -> Vec<String> {
     let alias = source.split_once(&format!("\ntype {} = ", declared.trim_end_matches(',')));
-    let Some(family) = alias.map_or(declared, |(_, rest)| rest).strip_prefix("Family<") else {
+    let declared = alias.map_or(declared, |(_, rest)| rest);
+    let family =
+        ["Family<", "GaugeSeries<", "CounterSeries<"].iter().find_map(|name| declared.strip_prefix(name));
+    let Some(family) = family.filter(|labels| !labels.starts_with('[')) else {
         return Vec::new();
     };
-    let name = family.split(',').next().unwrap_or_default();
+    let name = family.split([',', '>']).next().unwrap_or_default();
     let (_, body) = source.split_once(&format!("struct {name} {{\n")).expect("labels are in the same file");
     let fields =
         body.lines().map(str::trim).take_while(|line| *line != "}").filter(|line| !line.starts_with("//"));
@@ -84,6 +87,9 @@ fn registered(path: &str, prefix: &str) -> Vec<RegisteredMetric> {
 fn metrics_of_peers() -> Vec<RegisteredMetric> {
     let files = [
         ("node/src/metrics.rs", "hcube"),
+        ("node/src/metrics/health.rs", "hcube"),
+        ("node/src/metrics/disk.rs", "hcube"),
+        ("node/src/metrics/topics.rs", "hcube"),
         ("node/src/metrics/compaction.rs", "hcube"),
         ("node/src/metrics/threads.rs", "hcube"),
         ("node/src/metrics/transactions.rs", "hcube"),
@@ -163,8 +169,8 @@ const METRICS: &str = "\
 Each peer has its metrics at `/metrics` of its client port, in the text format of Prometheus, without a token. The operator has
 its own at port 8080. The chart has monitors for both, a dashboard, and [alerts](../runbooks.md). This page is generated.
 
-Watch these first: `hcube_slots_without_majority` (publishes fail), `hcube_members` with the state `down` (another failure may
-stop publishes), and `hcube_disk_full`. Names with `hcube_group_` are about consumer groups. Names with `hcube_groups` are about Raft
+Watch these first: `hcube_health_findings`, which has [each problem with its cause](../runbooks.md#health), and
+`hcube_slots_without_leader` (publishes fail). Names with `hcube_group_` are about consumer groups. Names with `hcube_groups` are about Raft
 groups: the slots and the metadata.
 ";
 

@@ -83,6 +83,20 @@ fn every_alert_links_to_its_runbook() {
     assert_none("alerts without a runbook", &offenders);
 }
 
+#[test]
+fn every_cause_of_a_finding_has_a_runbook() {
+    let page = text_of("docs/runbooks.md").expect("it is UTF-8");
+    let causes = text_of("crates/health/src/cause.rs").expect("it is UTF-8");
+    let values = |field: &'static str| causes.split(field).skip(1).filter_map(|rest| rest.split('"').next());
+    assert!(values("name: \"").count() > 10);
+    let unlisted = values("name: \"").filter(|name| !page.contains(&format!("`{name}`")));
+    let missing = values("runbook: \"").filter(|anchor| !anchors(&page).contains(*anchor));
+    assert_none(
+        "add these to docs/runbooks.md",
+        &unlisted.chain(missing).map(str::to_owned).collect::<Vec<_>>(),
+    );
+}
+
 /// Whether a word is written `LikeThis`.
 fn is_camel_case(word: &str) -> bool {
     let mut letters = word.chars();

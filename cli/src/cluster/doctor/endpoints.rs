@@ -10,9 +10,8 @@ use hcube_client::Error;
 use super::Finding;
 use crate::install::server;
 
-/// Timeout for one endpoint. A port-forward takes longer.
+/// Timeout for one endpoint.
 const TIMEOUT: Duration = Duration::from_secs(3);
-const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Checks all endpoints. Returns as well whether any of them can be used.
 pub async fn check(connection: &Connection) -> (Vec<Finding>, bool) {
@@ -43,11 +42,10 @@ pub async fn check(connection: &Connection) -> (Vec<Finding>, bool) {
 }
 
 async fn request(connection: &Connection, endpoint: &str) -> Result<(), Error> {
-    let timeout = if connection.proxy.is_some() { PROXY_TIMEOUT } else { TIMEOUT };
     let builder = connection.with_endpoints([endpoint.to_owned()]).builder();
     let builder = builder.map_err(|error| Error::InvalidArgument(format!("{error:#}")))?;
     let client =
-        builder.discover_members(false).request_timeout(timeout).retry_timeout(Duration::ZERO).build()?;
+        builder.discover_members(false).request_timeout(TIMEOUT).retry_timeout(Duration::ZERO).build()?;
     match client.cluster().await {
         Err(Error::RetriesExhausted { last, .. }) => Err(*last),
         result => result.map(|_| ()),

@@ -28,7 +28,10 @@ pub fn check(fleet: &Fleet, stopped: &[String]) -> Vec<Finding> {
             "hcube local down && hcube local up",
         ));
     }
-    findings.extend(disk(fleet));
+    // Running peers report their disks themselves.
+    if stopped.len() == usize::from(fleet.cube().peers()) {
+        findings.extend(disk(fleet));
+    }
     findings
 }
 

@@ -1,104 +1,201 @@
-//! Checks the members of the hypercube: state, version, clock, disk, and the leaders of their slots.
+//! Shows the health of the hypercube, and checks whether this machine reaches its members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use hcube_api::cluster::{Cluster, MemberState, MemberSummary};
+use hcube_api::health::{ClusterHealth, FindingLevel, HealthFinding};
 use hcube_api::label::Label;
-use hcube_cli_common::output::counted;
 use hcube_client::{Client, Error};
+use hcube_core::feature;
+use hcube_health::{PeerFacts, cause};
+use tokio::time::{sleep, timeout};
 
 use super::Finding;
 use crate::cluster::peer_at;
 
-/// Clocks may differ by this many seconds. Retention and the times of messages depend on them.
-const CLOCK_OFFSET_MAX: f64 = 5.0;
-
-/// The newest message may be ahead of the clocks by this many seconds.
-const SLOT_AHEAD_MAX: f64 = 60.0;
-
 /// Timeout for each member.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a member that waits for the others.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(8);
+/// An election, or the first link of a peer that has just started, usually takes less time.
+const SECOND_LOOK: Duration = Duration::from_secs(1);
 
-/// What a member reports about itself.
-struct MemberReport {
+/// Each check, with its text if it has found nothing.
+const CHECKS: [(&str, &str); 6] = [
+    ("peers", "no peer is down or cut off"),
+    ("links", "no link is broken or loses packets"),
+    ("clocks", "the clocks agree"),
+    ("disks", "the disks work, and have space for new messages"),
+    ("data", "no damage is known"),
+    ("slots", "all slots have a leader and all their replicas"),
+];
+
+/// A member that this machine reaches.
+struct Responding {
+    client: Client,
     view: Cluster,
-    /// In the text format of Prometheus.
-    metrics: String,
+}
+
+struct Examination {
+    cluster: Cluster,
+    members: Vec<Responding>,
+    health: ClusterHealth,
 }
 
 /// Checks all members. `stopped` are the labels of local peers that another check has reported.
-pub async fn check(client: &Client, stopped: &[String]) -> Vec<Finding> {
-    let cluster = match client.whole_cluster().await {
-        Ok(cluster) => cluster,
-        Err(error) => return vec![Finding::problem("peers", error.to_string(), "hcube cluster status")],
+///
+/// Also returns a client for the other checks, which avoids peers that are cut off.
+pub async fn check(client: Client, stopped: &[String]) -> (Vec<Finding>, Client) {
+    let may_pass = |finding: &HealthFinding| {
+        [cause::NO_LEADER, cause::PEER_SILENT, cause::PEER_CUT_OFF]
+            .iter()
+            .any(|cause| cause.explains(finding))
     };
-    let reports = ask_members(client, &cluster, async |member| {
-        let (view, metrics) = tokio::join!(member.cluster(), member.metrics());
-        Ok(MemberReport { view: view?, metrics: metrics.unwrap_or_default() })
-    })
-    .await;
-    let mut findings = Vec::from_iter(states(&cluster, &reports, stopped));
-    findings.extend([
-        versions(&reports, env!("CARGO_PKG_VERSION")),
-        clocks(&reports),
-        disks(&reports),
-        slots(&cluster),
-    ]);
-    findings
+    let mut result = examine(&client).await;
+    if result.as_ref().is_ok_and(|first| first.health.findings.iter().any(may_pass)) {
+        sleep(SECOND_LOOK).await;
+        result = examine(&client).await;
+    }
+    let Examination { cluster, members, health } = match result {
+        Ok(examination) => examination,
+        Err(error) => {
+            return (vec![Finding::problem("peers", error.to_string(), "hcube cluster status")], client);
+        }
+    };
+    let mut findings = vec![versions(&members, env!("CARGO_PKG_VERSION"))];
+    findings.extend(out_of_reach(&cluster, &health, &running(&members)));
+    findings.extend(show(&cluster, &health, stopped));
+    let is_named = |peer: &Label| health.findings.iter().any(|finding| finding.peers.contains(peer));
+    let has_named = running(&members).iter().any(is_named);
+    let well = members.into_iter().find(|member| has_named && !is_named(&member.view.reported_by));
+    (findings, well.map_or(client, |member| member.client))
 }
 
-/// Sends a request to each member, except for those that are down. Returns the responses that come in time.
-async fn ask_members<T>(
-    client: &Client,
-    cluster: &Cluster,
-    request: impl AsyncFn(Client) -> Result<T, Error>,
-) -> Vec<T> {
-    let members = cluster.members.iter().filter(|member| member.state != MemberState::Down);
-    let requests = members.map(async |member| {
-        let only = client.only_member(&member.client_address).ok()?;
-        tokio::time::timeout(TIMEOUT, request(only)).await.ok()?.ok()
-    });
-    join_all(requests).await.into_iter().flatten().collect()
+async fn examine(client: &Client) -> Result<Examination, Error> {
+    let cluster = client.cluster().await?;
+    let members = join_all(cluster.members.iter().map(|member| reach(client, &cluster, member))).await;
+    let members: Vec<Responding> = members.into_iter().flatten().collect();
+    if cluster.feature_level < feature::HEALTH_REPORTS {
+        let health = assess_old_peers(&client.whole_cluster().await?, &members).await;
+        return Ok(Examination { cluster, members, health });
+    }
+    let mut results = vec![client.cluster_health().await?];
+    // The endpoint may be on the smaller side of a network partition.
+    for member in &members {
+        if !results.iter().any(|health| health.reporting.contains(&member.view.reported_by))
+            && let Ok(Ok(health)) =
+                timeout(HEALTH_TIMEOUT + member.client.proxy_delay(), member.client.cluster_health()).await
+        {
+            results.push(health);
+        }
+    }
+    let health =
+        hcube_health::seen_from_outside(results, &running(&members)).expect("the endpoint has responded");
+    Ok(Examination { cluster, members, health })
 }
 
-fn states(cluster: &Cluster, reports: &[MemberReport], stopped: &[String]) -> Option<Finding> {
-    let is_silent =
-        |member: &&MemberSummary| reports.iter().all(|report| report.view.reported_by != member.label);
-    let silent: Vec<&MemberSummary> = cluster.members.iter().filter(is_silent).collect();
-    if silent.is_empty() {
-        let text = match cluster.peers {
-            1 => "the peer responds".to_owned(),
-            peers => format!("all {peers} peers respond"),
+async fn reach(client: &Client, cluster: &Cluster, member: &MemberSummary) -> Option<Responding> {
+    let client = client.only_member(&member.client_address).ok()?;
+    let view = timeout(TIMEOUT + client.proxy_delay(), client.cluster()).await.ok()?.ok()?;
+    (view.cluster_id == cluster.cluster_id).then_some(Responding { client, view })
+}
+
+fn running(members: &[Responding]) -> Vec<Label> {
+    members.iter().map(|member| member.view.reported_by.clone()).collect()
+}
+
+/// Peers below [`feature::HEALTH_REPORTS`] exchange no reports, but their metrics have some of the facts.
+async fn assess_old_peers(cluster: &Cluster, members: &[Responding]) -> ClusterHealth {
+    let report = async |summary: &MemberSummary| {
+        let member = members.iter().find(|member| member.view.reported_by == summary.label);
+        let facts = match member {
+            Some(member) => facts_of(
+                &timeout(HEALTH_TIMEOUT + member.client.proxy_delay(), member.client.metrics())
+                    .await
+                    .ok()?
+                    .ok()?,
+            ),
+            None => (summary.state == MemberState::Up).then(PeerFacts::default)?,
         };
-        return Some(Finding::good("peers", text));
-    }
-    if silent.iter().all(|member| stopped.iter().any(|stopped| stopped == member.label.as_str())) {
-        return None;
-    }
-    let down: Vec<String> = silent.iter().map(|member| peer_at(member)).collect();
-    let text = format!(
-        "no response from {}; the hypercube has {}",
-        down.join(", "),
-        counted(cluster.peers.into(), "peer")
-    );
-    if silent.iter().all(|member| member.state == MemberState::Up) {
-        let addresses: Vec<&str> = silent.iter().map(|member| member.client_address.as_str()).collect();
-        let advice = format!(
-            "they run, so open the firewall to {}; if that is an old address of a server, correct it there in \
-             /etc/hcube/hcube.env, and restart the service",
-            addresses.join(" ")
-        );
-        return Some(Finding::problem("peers", text, advice));
-    }
-    Some(Finding::problem("peers", text, "start these peers; if they run, see their logs"))
+        Some((summary.label.clone(), facts))
+    };
+    let reports = join_all(cluster.members.iter().map(report)).await;
+    hcube_health::assess(cluster, &reports.into_iter().flatten().collect())
 }
 
-fn versions(reports: &[MemberReport], own: &str) -> Finding {
+fn facts_of(metrics: &str) -> PeerFacts {
+    let metric = |name: &str| {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
+        value.unwrap_or(0_i64)
+    };
+    let mut facts = PeerFacts::default();
+    facts.disk.is_full = metric("hcube_disk_full") == 1;
+    facts.clock_offset_ms = metric("hcube_clock_offset_seconds").saturating_mul(1000);
+    facts.slots_ahead_ms = metric("hcube_slot_time_ahead_seconds").saturating_mul(1000).unsigned_abs();
+    facts
+}
+
+/// Members that the other peers reach, while this machine does not.
+fn out_of_reach(cluster: &Cluster, health: &ClusterHealth, running: &[Label]) -> Option<Finding> {
+    let is_hidden = |member: &&MemberSummary| {
+        health.reporting.contains(&member.label) && !running.contains(&member.label)
+    };
+    let hidden: Vec<String> = cluster.members.iter().filter(is_hidden).map(peer_at).collect();
+    let advice = "they run, so open the firewall to these addresses; if one is an old address of a server, correct it there in \
+                  /etc/hcube/hcube.env, and restart the service";
+    (!hidden.is_empty()).then(|| {
+        Finding::problem("peers", format!("this machine gets no response from {}", hidden.join(", ")), advice)
+    })
+}
+
+fn show(cluster: &Cluster, health: &ClusterHealth, stopped: &[String]) -> Vec<Finding> {
+    // Newer peers may have more checks.
+    let check_of = |finding: &HealthFinding| {
+        CHECKS.iter().map(|(check, _)| *check).find(|check| *check == finding.check).unwrap_or("peers")
+    };
+    let is_stopped =
+        |finding: &HealthFinding| finding.peers.iter().any(|peer| stopped.contains(&peer.to_string()));
+    let scope = match cluster.members.len().saturating_sub(health.reporting.len()) {
+        0 => String::new(),
+        unknown => format!("; unknown for {unknown} of {} peers", cluster.members.len()),
+    };
+    let mut lines = Vec::new();
+    for (check, good) in CHECKS {
+        let found: Vec<_> = health.findings.iter().filter(|finding| check_of(finding) == check).collect();
+        let is_checked =
+            cluster.feature_level >= feature::HEALTH_REPORTS || !["links", "data"].contains(&check);
+        if found.is_empty() && is_checked {
+            lines.push(Finding::good(check, format!("{good}{scope}")));
+        }
+        lines.extend(
+            found
+                .into_iter()
+                .filter(|finding| !is_stopped(finding))
+                .map(|finding| line(cluster, check, finding)),
+        );
+    }
+    lines
+}
+
+fn line(cluster: &Cluster, check: &'static str, finding: &HealthFinding) -> Finding {
+    let named = cluster.members.iter().filter(|member| finding.peers.contains(&member.label));
+    let detail = named.fold(finding.detail.clone(), |text, member| {
+        text.replace(&format!("peer {}", member.label), &peer_at(member))
+    });
+    Finding {
+        ok: finding.level == FindingLevel::Advice,
+        cause: Some(finding.cause.clone()),
+        peers: finding.peers.clone(),
+        ..Finding::problem(check, detail, &finding.next_step)
+    }
+}
+
+fn versions(members: &[Responding], own: &str) -> Finding {
     let mut versions = BTreeMap::<&str, Vec<&Label>>::new();
-    for report in reports {
-        versions.entry(&report.view.version).or_default().push(&report.view.reported_by);
+    for member in members {
+        versions.entry(&member.view.version).or_default().push(&member.view.reported_by);
     }
     if versions.keys().all(|version| *version == own) {
         return Finding::good("version", format!("peers and command have version {own}"));
@@ -109,128 +206,42 @@ fn versions(reports: &[MemberReport], own: &str) -> Finding {
     Finding::problem("version", format!("the command has version {own}, the peers {list}"), advice)
 }
 
-fn clocks(reports: &[MemberReport]) -> Finding {
-    let offsets = reports.iter().filter_map(|report| {
-        Some((&report.view.reported_by, metric(&report.metrics, "hcube_clock_offset_seconds")?))
-    });
-    let wrong = offsets.filter(|(_, offset)| offset.abs() > CLOCK_OFFSET_MAX);
-    let wrong: Vec<String> = wrong.map(|(label, offset)| format!("peer {label} by {offset:.0} s")).collect();
-    match wrong.as_slice() {
-        [] => {
-            let ahead =
-                reports.iter().filter_map(|report| metric(&report.metrics, "hcube_slot_time_ahead_seconds"));
-            let ahead = ahead.fold(0.0, f64::max);
-            if ahead <= SLOT_AHEAD_MAX {
-                return Finding::good("clocks", "the clocks of the peers agree");
-            }
-            Finding::problem(
-                "clocks",
-                format!(
-                    "the newest messages are {ahead:.0} s in the future: the clocks were ahead, or are behind now"
-                ),
-                "check the NTP service of all peers; with right clocks, new messages get the right time as soon as all \
-                 peers have this version",
-            )
-        }
-        wrong => Finding::problem(
-            "clocks",
-            format!("clocks differ from those of the other peers: {}", wrong.join(", ")),
-            "check the NTP service of these machines, for example with `timedatectl`",
-        ),
-    }
-}
-
-fn disks(reports: &[MemberReport]) -> Finding {
-    let full = reports.iter().filter(|report| metric(&report.metrics, "hcube_disk_full") == Some(1.0));
-    let full = labels(full.map(|report| &report.view.reported_by));
-    if full.is_empty() {
-        return Finding::good("disks", "all peers have space for new messages");
-    }
-    let advice = "free space, or shorten the retention with `hcube topic alter TOPIC --retention-age`";
-    Finding::problem("disks", format!("publishes are refused, because the disk is full: {full}"), advice)
-}
-
-fn slots(cluster: &Cluster) -> Finding {
-    let count = |is_affected: fn(&hcube_api::cluster::SlotPlacement) -> bool| {
-        cluster.slots.iter().filter(|slot| is_affected(slot)).count()
-    };
-    let all = cluster.slots.len();
-    let (lost, down) = (count(|slot| slot.majority_lost), count(|slot| slot.majority_down));
-    let leaderless = count(|slot| slot.leader.is_none());
-    if lost > 0 {
-        let text = format!("{lost} of {all} slots have lost the disks of most of their replicas");
-        return Finding::problem("slots", text, "hcube cluster unsafe-recover --help");
-    }
-    if down > 0 {
-        let text = format!("{down} of {all} slots accept no messages: most of their peers are down");
-        return Finding::problem("slots", text, "start the peers that are down");
-    }
-    if leaderless > 0 {
-        let text = format!(
-            "{leaderless} of {all} slots have no leader; an election usually takes less than a second"
-        );
-        return Finding::problem("slots", text, "hcube cluster status --watch");
-    }
-    if cluster.rebalance.paused {
-        return Finding::problem("slots", "slot moves are paused", "hcube cluster rebalance --resume");
-    }
-    Finding::good("slots", format!("all {all} slots have a leader"))
-}
-
 /// A label alone, such as 10, would look like a number of peers.
 fn labels<'l>(labels: impl IntoIterator<Item = &'l Label>) -> String {
     labels.into_iter().map(|label| format!("peer {label}")).collect::<Vec<_>>().join(" and ")
 }
 
-/// The value of a metric without labels.
-fn metric(text: &str, name: &str) -> Option<f64> {
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
-}
-
 #[cfg(test)]
 mod tests {
-    use hcube_core::ids::Vertex;
-
     use super::*;
     use crate::cluster::tests::cluster;
 
-    fn report(vertex: u16, metrics: &str) -> MemberReport {
-        let label = Label::new(Vertex(vertex), 1);
-        let view = Cluster { reported_by: label, ..cluster() };
-        MemberReport { view, metrics: metrics.into() }
+    /// Only peer 0 reports.
+    fn health(metrics: &str) -> ClusterHealth {
+        hcube_health::assess(&cluster(), &[(cluster().members[0].label.clone(), facts_of(metrics))].into())
+    }
+
+    fn find(cause: &str, metrics: &str, stopped: &[String]) -> Option<Finding> {
+        show(&cluster(), &health(metrics), stopped)
+            .into_iter()
+            .find(|line| line.cause.as_deref() == Some(cause))
     }
 
     #[test]
-    fn silent_peers_are_reported_once() {
-        let found = states(&cluster(), &[report(0, "")], &[]).unwrap();
+    fn silent_peers_are_reported_once_and_with_their_address() {
+        let found = find("peer-down", "", &[]).unwrap();
         assert!(!found.ok && found.detail.contains("peer 1 (127.0.0.1:8001)"), "{found:?}");
-        assert!(states(&cluster(), &[report(0, "")], &["1".into()]).is_none());
-        let unreachable = states(&cluster(), &[report(1, "")], &[]).unwrap();
-        assert!(unreachable.next_step.unwrap().contains("127.0.0.1:8000"), "peer 0 is up");
+        assert!(find("peer-down", "", &["1".into()]).is_none());
+        assert!(out_of_reach(&cluster(), &health(""), &[]).unwrap().detail.contains("127.0.0.1:8000"));
+        assert!(out_of_reach(&cluster(), &health(""), &health("").reporting).is_none());
     }
 
     #[test]
-    fn versions_clocks_and_disks_of_all_peers_are_compared() {
-        let good = "# HELP hcube_disk_full x\nhcube_disk_full 0\nhcube_clock_offset_seconds -0.2\n";
-        let bad = "hcube_disk_full 1\nhcube_clock_offset_seconds -61.4\n";
-        let reports = [report(0, good), report(1, bad)];
-        assert!(versions(&reports, "0").ok && !versions(&reports, "1").ok);
-        for (finding, value) in [(clocks(&reports), "1 by -61 s"), (disks(&reports), "full: peer 1")] {
-            assert!(!finding.ok && finding.detail.contains(value), "{finding:?}");
+    fn old_peers_are_judged_by_their_metrics() {
+        let bad = "hcube_disk_full 1\nhcube_clock_offset_seconds -61\nhcube_slot_time_ahead_seconds 259200\n";
+        for cause in ["disk-full", "clock-off", "time-ahead"] {
+            assert!(!find(cause, bad, &[]).unwrap().ok);
+            assert!(find(cause, "# HELP hcube_disk_full 1\nhcube_disk_full 0\n", &[]).is_none());
         }
-        let ahead =
-            clocks(&[report(0, "hcube_clock_offset_seconds 0\nhcube_slot_time_ahead_seconds 259200\n")]);
-        assert!(!ahead.ok && ahead.detail.contains("259200 s"), "{ahead:?}");
-        assert!(clocks(&reports[..1]).ok && disks(&reports[..1]).ok);
-    }
-
-    #[test]
-    fn slots_without_a_leader_are_a_problem() {
-        assert!(!slots(&cluster()).ok);
-        let mut healthy = cluster();
-        healthy.slots.truncate(1);
-        assert!(slots(&healthy).ok);
-        healthy.rebalance.paused = true;
-        assert!(!slots(&healthy).ok);
     }
 }

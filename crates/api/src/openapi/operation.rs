@@ -84,6 +84,8 @@ pub enum OperationId {
     FindRoute,
     /// `GET /v1/cluster/disks`
     ListDisks,
+    /// `GET /v1/cluster/health`
+    AssessHealth,
     /// `GET /v1/cluster/load`
     MeasureLoad,
     /// `GET /v1/cluster/plan`
@@ -195,6 +197,7 @@ impl OperationId {
             Self::DescribeCluster => "describe-cluster",
             Self::FindRoute => "find-route",
             Self::ListDisks => "list-disks",
+            Self::AssessHealth => "assess-health",
             Self::PlanCluster => "plan-cluster",
             Self::ListConnections => "list-connections",
             Self::DescribeSettings => "describe-settings",

@@ -17,6 +17,7 @@ use super::operation::{Operation, OperationId};
 use crate::access::AccessDecision;
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
+use crate::health::ClusterHealth;
 use crate::json::NameSchema;
 use crate::load::ClusterLoad;
 use crate::oauth::{FORM, OauthRequest, OauthToken};
@@ -329,6 +330,20 @@ fn cluster() -> Vec<Route> {
             responses: vec![json_response(200, "The disks of the members that respond.", of::<DiskList>())],
             problems: vec![Code::NotReady],
             ..row(OperationId::ListDisks, Method::GET, paths::DISKS, "List the disks of the peers")
+        },
+        Route {
+            responses: vec![json_response(
+                200,
+                "The findings, also during an outage.",
+                of::<ClusterHealth>(),
+            )],
+            problems: vec![Code::NotReady],
+            ..row(
+                OperationId::AssessHealth,
+                Method::GET,
+                paths::CLUSTER_HEALTH,
+                "Find problems of peers, links, disks and slots",
+            )
         },
         Route {
             responses: vec![json_response(

@@ -14,6 +14,7 @@ use crate::membership::OwnMembership;
 use crate::membership::load::LoadMeter;
 use crate::membership::planner::Planner;
 use crate::membership::steering::Steering;
+use crate::monitor::Monitor;
 use crate::publish::Publishes;
 use crate::queues::Queues;
 use crate::reads::Reads;
@@ -28,6 +29,7 @@ pub(crate) struct Components {
     pub hosted: Hosted,
     pub membership: OwnMembership,
     pub load: LoadMeter,
+    pub monitor: Monitor,
     /// Leaders exist from [`PeerNotice::Elected`] to [`PeerNotice::Resigned`].
     pub leaders: BTreeMap<ShardId, SlotLeader>,
     metadata_leader: Option<(Steering, Planner)>,
@@ -62,6 +64,7 @@ impl Components {
             hosted: Hosted::new(kafka_groups_topic()),
             membership: OwnMembership::default(),
             load: LoadMeter::new(kernel.env.now),
+            monitor: Monitor::default(),
             leaders: BTreeMap::new(),
             metadata_leader: None,
         }
@@ -89,6 +92,7 @@ impl Components {
         self.reads.notice(cx, notice);
         self.membership.notice(cx, notice);
         self.load.notice(cx, notice);
+        self.monitor.notice(cx, notice);
         match notice {
             PeerNotice::Tick | PeerNotice::Review | PeerNotice::TopicsDeleted => {
                 // Raft may have ended a leadership that the kernel has not reported yet.

@@ -18,7 +18,7 @@ use crate::queues::consume_step;
 use crate::queues::position::{describe_group, group_summaries};
 use crate::reads::copies::fetch_records;
 use crate::reads::describe::describe_state;
-use crate::request::{Answer, Error, Request, ServedBy};
+use crate::request::{Answer, Error, NodeReport, Request, ServedBy};
 use crate::transactions::coordination::{list_transactions, query_transaction};
 use crate::transactions::participation::end_step;
 
@@ -59,6 +59,12 @@ impl Components {
             Request::NodeStatus { node } if *node == cx.env.node => {
                 Some(Answer::NodeStatus(slot_statuses(cx)))
             }
+            Request::NodeHealth { node } if *node == cx.env.node => {
+                Some(Answer::NodeHealth(Box::new(self.node_report(cx))))
+            }
+            Request::NodeTopics { node } if *node == cx.env.node => {
+                Some(Answer::NodeTopics(self.monitor.topic_volumes(cx)))
+            }
             Request::NodeDisk { node } if *node == cx.env.node => {
                 Some(Answer::NodeDisk(self.files.disk_status(cx)))
             }
@@ -77,6 +83,18 @@ impl Components {
             _ => None,
         };
         cx.finish(id, result.ok_or(Error::ReplicaNotFound));
+    }
+
+    fn node_report(&self, cx: &Context<'_>) -> NodeReport {
+        NodeReport {
+            slots: slot_statuses(cx),
+            leads_metadata: cx.replicas.leads(ShardId::META),
+            disk: Some(self.files.disk_status(cx)),
+            links: Some(self.monitor.link_ages(cx)),
+            clock_offset_ms: cx.env.clock_offset_ms(),
+            slots_ahead_ms: cx.replicas.slots_ahead_ms(cx.env),
+            observations: cx.env.observations(),
+        }
     }
 
     /// Decides how to handle a request for the leader of its shard. `None` if a component has taken it over.
@@ -157,6 +175,8 @@ impl Components {
             | Request::ChangeAccess(_) => metadata_step(cx, &call.request)?,
             Request::FetchRecords { .. }
             | Request::NodeStatus { .. }
+            | Request::NodeHealth { .. }
+            | Request::NodeTopics { .. }
             | Request::MetadataStatus { .. }
             | Request::NodeGroups { .. }
             | Request::NodeDisk { .. }

@@ -35,7 +35,10 @@ pub use answer::{Answer, FromAnswer, StoredBatch};
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
 pub use properties::{RequestProperties, ServedBy};
-pub use status::{CompactionStatus, DiskSpace, DiskStatus, ReplicaStatus, SlotStatus};
+pub use status::{
+    CompactionStatus, DiskSpace, DiskStatus, LinkAges, MessageVolume, NodeReport, ReplicaStatus, SlotStatus,
+    TopicVolumes,
+};
 pub use topic::{TopicInfo, TopicRef};
 pub use transactional::TransactionalPublish;
 
@@ -266,6 +269,8 @@ requests! {
     /// Returns both ends of some partitions of a slot.
     SlotEnds { slot: Slot, partitions: Vec<PartitionId> } -> Vec<PartitionEnds>,
     NodeCompaction { node: NodeId } -> CompactionStatus,
+    NodeHealth { node: NodeId } -> Box<NodeReport>,
+    NodeTopics { node: NodeId } -> TopicVolumes,
 }
 
 impl Ask for Request {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use hcube_api::access::{AccessDecision, AccessQuery};
 use hcube_api::cluster::{Cluster, ClusterQuery, Health, MemberState, PartitionRoute, Plan, PlanQuery};
+use hcube_api::health::ClusterHealth;
 use hcube_api::paths;
 use hcube_api::usage::DiskList;
 use hcube_core::topic::Name;
@@ -116,6 +117,14 @@ impl Client {
     /// `not-ready`, `damaged`; see [`Error`].
     pub async fn ready(&self) -> Result<Health, Error> {
         self.execute(&ApiRequest::get(paths::READY)).await?.json()
+    }
+
+    /// Returns the problems of peers, links, disks and slots, as far as the responding peer can find them.
+    ///
+    /// # Errors
+    /// `not-found` from peers of earlier versions; see [`Error`].
+    pub async fn cluster_health(&self) -> Result<ClusterHealth, Error> {
+        self.execute(&ApiRequest::get(paths::CLUSTER_HEALTH)).await?.json()
     }
 
     /// Returns the disks of the peers. Below feature level 3, only that of the responding peer.

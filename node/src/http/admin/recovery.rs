@@ -19,9 +19,9 @@ use http::StatusCode;
 
 use super::members::AdminService;
 use crate::http::body::Response;
-use crate::http::cluster::loss_body;
 use crate::http::response;
 use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::cluster::description::loss_body;
 
 /// Concurrent recoveries of slots.
 const CONCURRENCY: usize = 16;

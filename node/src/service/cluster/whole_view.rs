@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_broker::Status;
-use hcube_broker::request::SlotStatus;
+use hcube_broker::request::{NodeReport, SlotStatus, ask};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::tree::CollectTree as _;
 use tokio::sync::Mutex;
@@ -23,29 +24,84 @@ const AGE_MAX: Duration = Duration::from_millis(200);
 /// The slots of each member that has responded. The others count as down.
 type Reports = BTreeMap<NodeId, Vec<SlotStatus>>;
 
-/// The last view, so that many clients cause no more requests than one.
+/// The report of each member that has responded.
+pub(crate) type NodeReports = BTreeMap<NodeId, Box<NodeReport>>;
+
+/// The last reports, so that many clients cause no more requests than one.
 #[derive(Debug, Default)]
-pub(crate) struct WholeViewCache(Mutex<Option<(Instant, Reports)>>);
+pub(crate) struct WholeViewCache(Mutex<Option<(Instant, Arc<NodeReports>)>>);
 
 impl WholeViewCache {
     pub async fn view(&self, broker: &BrokerClient) -> ClusterView {
+        let reports = self.current_reports(broker).await;
+        of_reports(&broker.view(), &reports)
+    }
+
+    pub async fn current_reports(&self, broker: &BrokerClient) -> Arc<NodeReports> {
+        self.reports(broker, AGE_MAX).await
+    }
+
+    /// For clients that ask all peers. The more peers there are, the older the reports may be.
+    pub async fn recent_reports(&self, broker: &BrokerClient) -> Arc<NodeReports> {
+        self.reports(broker, AGE_MAX * u32::from(broker.handle.meta().cube().peers().min(150))).await
+    }
+
+    async fn reports(&self, broker: &BrokerClient, age_max: Duration) -> Arc<NodeReports> {
         let mut latest = self.0.lock().await;
         if let Some((at, reports)) = &*latest
-            && at.elapsed() < AGE_MAX
+            && at.elapsed() < age_max
         {
-            return combine(&broker.view(), reports);
+            return Arc::clone(reports);
         }
-        let reports = request_reports(broker).await;
-        let view = combine(&broker.view(), &reports);
-        *latest = Some((Instant::now(), reports));
-        view
+        let reports = Arc::new(if broker.handle.meta().feature_level >= feature::HEALTH_REPORTS {
+            request_reports(broker).await
+        } else {
+            request_old_reports(broker).await
+        });
+        *latest = Some((Instant::now(), Arc::clone(&reports)));
+        reports
     }
 }
 
-async fn request_reports(broker: &BrokerClient) -> Reports {
+/// Asks each member to which a report names a link. So a broken link hides no peer, and no request waits for a stopped one.
+async fn request_reports(broker: &BrokerClient) -> NodeReports {
+    let mut reports = NodeReports::new();
+    let mut asked = BTreeSet::new();
+    let mut next = BTreeSet::from([broker.handle.node()]);
+    while !next.is_empty() {
+        asked.extend(next.iter().copied());
+        let answers = broker.request_each(next, |node| ask::NodeHealth { node }).await;
+        reports.extend(answers.into_iter().filter_map(|(node, report)| Some((node, report?))));
+        let links = reports.values().flat_map(|report| &report.links);
+        next =
+            links.flat_map(|links| &links.connected).copied().filter(|node| !asked.contains(node)).collect();
+    }
+    reports
+}
+
+/// Below [`feature::HEALTH_REPORTS`], the other members only report slots and space.
+async fn request_old_reports(broker: &BrokerClient) -> NodeReports {
     let nodes = MemberStates::new(&broker.view()).to_ask();
-    let statuses = broker.slot_statuses(nodes).await;
-    statuses.into_iter().filter_map(|(node, slots)| Some((node, slots?))).collect()
+    let (statuses, disks, own) = tokio::join!(
+        broker.slot_statuses(nodes.clone()),
+        broker.request_each(nodes, |node| ask::NodeDisk { node }),
+        broker.request_each(BTreeSet::from([broker.handle.node()]), |node| ask::NodeHealth { node }),
+    );
+    let report = |(node, slots): (NodeId, Option<_>)| {
+        Some((node, Box::new(NodeReport { slots: slots?, disk: disks[&node], ..NodeReport::default() })))
+    };
+    let mut reports: NodeReports = statuses.into_iter().filter_map(report).collect();
+    reports.extend(own.into_iter().filter_map(|(node, report)| Some((node, report?))));
+    reports
+}
+
+pub(crate) fn of_reports(own: &ClusterView, reports: &NodeReports) -> ClusterView {
+    let mut view =
+        combine(own, &reports.iter().map(|(node, report)| (*node, report.slots.clone())).collect());
+    if let Some((node, _)) = reports.iter().find(|(_, report)| report.leads_metadata) {
+        Arc::make_mut(&mut view.status).leader_hints.entry(ShardId::META).or_insert(*node);
+    }
+    view
 }
 
 /// Replaces what one peer knows by what the members report.

@@ -18,7 +18,9 @@ use hcube_core::ends::StoredEnd;
 use hcube_core::ids::{NodeId, Vertex};
 use hcube_core::meta::Topic;
 use hcube_core::record::kafka::NO_TIMESTAMP;
-use hcube_core::record::{Batch, BatchError, is_large, is_sparse, messages_count, plain_bytes};
+use hcube_core::record::{
+    Batch, BatchError, ExactRecord, Record, is_large, is_sparse, messages_count, plain_bytes,
+};
 
 use crate::service::broker::{BrokerClient, BrokerReply, FailedRequest, topic_ref};
 use crate::service::error::RequestKind;
@@ -275,7 +277,11 @@ impl TopicChunk {
     ///
     /// # Errors
     /// `damaged`.
-    pub fn messages_with_times(&self, has_append_times: bool) -> Result<Vec<Message>, Problem> {
+    pub fn messages_with_times(
+        &self,
+        has_append_times: bool,
+        complete: impl Fn(&mut Record, &ExactRecord),
+    ) -> Result<Vec<Message>, Problem> {
         let mut messages = Vec::new();
         for frame in self.exact_frames()? {
             let BatchFrame { partition, timestamp_ms, ref batch, .. } = frame;
@@ -290,6 +296,7 @@ impl TopicChunk {
                         exact.timestamp_ms.to_string().into(),
                     ));
                 }
+                complete(&mut record, &exact);
                 messages.push(Message { partition, offset, timestamp_ms, record });
             }
         }

@@ -43,6 +43,7 @@ fn required(endpoint: &Route) -> Required {
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListDisks
+        | Op::AssessHealth
         | Op::MeasureLoad
         | Op::PublishAtomically
         | Op::ListTransactions

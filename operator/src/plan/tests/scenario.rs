@@ -251,6 +251,7 @@ impl PlanScenario {
         };
         self.observed.view = Some(ObservedCluster {
             balancing: None,
+            health: None,
             members: Members {
                 cluster_id: CLUSTER,
                 epoch: 1,

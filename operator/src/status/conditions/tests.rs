@@ -32,6 +32,26 @@ fn settled_hypercube_is_ready() {
 }
 
 #[test]
+fn findings_name_their_pod_and_only_unusable_replicas_degrade() {
+    use hcube_health::cause;
+    for (cause, is_degraded, reason) in [
+        (cause::DISK_STALLED, true, "DiskStalled"),
+        (cause::PEER_CUT_OFF, true, "PeerCutOff"),
+        (cause::DISK_SLOW, false, "Complete"),
+        (cause::PEER_SILENT, false, "Complete"),
+    ] {
+        let mut scenario = settled();
+        let view = scenario.observed.view.as_mut().unwrap();
+        let peer = &view.members.members[1].label;
+        view.health.get_or_insert_default().findings.push(cause.found(&[peer], format!("peer {peer}")));
+        assert_condition(&scenario, READY, true, "Serving");
+        assert_condition(&scenario, DEGRADED, is_degraded, reason);
+        assert_eq!(scenario.condition(RECONCILING).status, Some(is_degraded));
+        assert!(scenario.condition(DEGRADED).message.contains("demo-1"));
+    }
+}
+
+#[test]
 fn ready_follows_the_reports_of_peers_and_not_the_number_of_ready_pods() {
     let partitioned = without_majority(settled());
     assert_condition(&partitioned, READY, false, "MajorityDown");

@@ -185,7 +185,7 @@ fn pull() -> Route {
                 ParameterLocation::Header,
                 "Hcube-Order-Of-Headers",
                 of::<bool>(),
-                "With producer_time: where JSON loses the order of a message's headers, add one of this name that lists them.",
+                "With producer_time: where JSON loses the order of a message's headers, add one of this name that lists them. A name in an array of its own has a null value.",
             ),
             parameter(
                 ParameterLocation::Header,

@@ -9,7 +9,7 @@ use hcube_core::meta::{Changed, Member};
 use serde::{Deserialize, Serialize};
 
 use super::groups::{DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun};
-use super::status::{CompactionStatus, DiskStatus, ReplicaStatus, SlotStatus};
+use super::status::{CompactionStatus, DiskStatus, NodeReport, ReplicaStatus, SlotStatus, TopicVolumes};
 use super::topic::TopicInfo;
 use crate::recovery::MetadataStatus;
 use crate::slot::{
@@ -166,6 +166,8 @@ answers! {
         lag_before: u64,
     },
     NodeCompaction(CompactionStatus),
+    NodeHealth(Box<NodeReport>),
+    NodeTopics(TopicVolumes),
 }
 
 /// [`Answer::Group`] or [`Answer::EstimatedGroup`].

@@ -125,7 +125,9 @@ impl Request {
             }
             // A late retry could revert a newer change, for example restart a drain that was cancelled.
             Self::Change(_) => write("change"),
-            Self::NodeStatus { node } => read("node-status", ServedBy::Node(*node)),
+            Self::NodeStatus { node } | Self::NodeHealth { node } | Self::NodeTopics { node } => {
+                read("node-status", ServedBy::Node(*node))
+            }
             Self::MetadataStatus { node } => read("metadata-status", ServedBy::Node(*node)),
             Self::ForceMetadata { node, .. } => {
                 RequestProperties { route: ServedBy::Node(*node), ..write("force-metadata") }
@@ -157,6 +159,7 @@ impl Request {
             | Self::EndTransaction(_)
             | Self::OpenTransactions { .. } => feature::TRANSACTIONS,
             Self::NodeLoad { .. } => feature::BALANCING,
+            Self::NodeHealth { .. } | Self::NodeTopics { .. } => feature::HEALTH_REPORTS,
             Self::PauseCommits { .. } | Self::ResumeCommits { .. } | Self::SlotEnds { .. } => feature::CUTS,
             Self::NodeCompaction { .. } => feature::COMPACTION_REPORTS,
             Self::CreateTopic { .. }
@@ -194,6 +197,8 @@ impl Request {
             | Self::FindTopic { .. }
             | Self::Change(_)
             | Self::NodeStatus { .. }
+            | Self::NodeHealth { .. }
+            | Self::NodeTopics { .. }
             | Self::NodeDisk { .. }
             | Self::NodeCompaction { .. }
             | Self::NodeLoad { .. }

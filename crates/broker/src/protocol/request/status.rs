@@ -1,6 +1,9 @@
 //! The state of replicas and disks, as peers report it.
 
+use std::collections::BTreeMap;
+
 use hcube_core::ids::{NodeId, Slot};
+use hcube_core::topic::Name;
 use serde::{Deserialize, Serialize};
 
 /// A replica as the leader of its shard sees it.
@@ -57,4 +60,59 @@ pub struct CompactionStatus {
     pub failing: u64,
     /// How long the oldest compaction or erasure has been due, in milliseconds.
     pub behind_ms: u64,
+}
+
+/// What a node contributes to the health of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeReport {
+    pub slots: Vec<SlotStatus>,
+    pub leads_metadata: bool,
+    pub disk: Option<DiskStatus>,
+    /// `None` in a report that was put together from older requests.
+    pub links: Option<LinkAges>,
+    /// See [`crate::Status::clock_offset_ms`].
+    pub clock_offset_ms: i64,
+    /// See [`crate::Status::slots_ahead_ms`].
+    pub slots_ahead_ms: u64,
+    pub observations: crate::Observations,
+}
+
+/// The links of a node, and how long the others have been missing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkAges {
+    pub connected: Vec<NodeId>,
+    /// Milliseconds since each broken link has worked.
+    pub broken_ms: BTreeMap<NodeId, u64>,
+    /// Milliseconds since the node has started or the placement has changed. It may need other links since then.
+    pub placement_ms: u64,
+}
+
+impl LinkAges {
+    /// How long a needed link has been missing, in milliseconds. `None` if it works.
+    pub fn missing_ms(&self, node: NodeId) -> Option<u64> {
+        (!self.connected.contains(&node)).then(|| *self.broken_ms.get(&node).unwrap_or(&self.placement_ms))
+    }
+}
+
+/// Some messages and the size of their batches.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageVolume {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+impl std::ops::AddAssign for MessageVolume {
+    fn add_assign(&mut self, other: Self) {
+        self.messages += other.messages;
+        self.bytes += other.bytes;
+    }
+}
+
+/// The topics of a leader. The entry without a name has the sum of those beyond the limit of a list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicVolumes {
+    /// In the partitions that the node leads.
+    pub stored: Vec<(Option<Name>, MessageVolume)>,
+    /// What it has committed as a leader since its start.
+    pub published: Vec<(Option<Name>, MessageVolume)>,
 }

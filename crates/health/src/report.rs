@@ -1,0 +1,67 @@
+//! What a peer reports. The defaults cause no finding.
+
+use std::collections::BTreeMap;
+
+use hcube_api::label::Label;
+
+/// The peers that have responded.
+pub type ReportedFacts = BTreeMap<Label, PeerFacts>;
+
+#[derive(Debug, Clone, Default)]
+pub struct PeerFacts {
+    /// The links that the peer should have.
+    pub links: BTreeMap<Label, LinkFact>,
+    /// Whether most of its links are lossy, while those between other peers are not.
+    pub loses_packets: bool,
+    pub disk: DiskFacts,
+    pub data: DataFacts,
+    /// Positive if its clock is ahead of the others.
+    pub clock_offset_ms: i64,
+    /// How far the newest message of the slots that it leads is ahead of most clocks.
+    pub slots_ahead_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkFact {
+    Good,
+    Lossy,
+    Missing { for_ms: u64 },
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct DiskFacts {
+    pub is_full: bool,
+    /// Free and total bytes.
+    pub space: Option<(u64, u64)>,
+    pub message_bytes: u64,
+    /// Age of the oldest unfinished write.
+    pub sync_wait_ms: u64,
+    /// Whether the peer leaves its work to others because of its disk.
+    pub is_slow: bool,
+    /// Duration of recent syncs.
+    pub sync_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct DataFacts {
+    /// Damaged files that wait for their repair.
+    pub damaged: u64,
+    /// Replicas that do not vote until their log is restored.
+    pub untrusted_replicas: u64,
+    /// Those of them whose slot has too few good logs for a repair.
+    pub stuck_replicas: u64,
+    /// Damaged files that were repaired since the peer has started.
+    pub repaired: u64,
+    pub lost: Vec<LostOffsets>,
+    pub scrub_overdue_ms: u64,
+}
+
+/// Offsets of which no replica has a good copy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LostOffsets {
+    /// `None` if the client may not see the topic.
+    pub topic: Option<String>,
+    pub partition: u16,
+    pub first: u64,
+    pub last: u64,
+}

@@ -1,0 +1,57 @@
+//! Passes the reports of the members to [`hcube_health::assess`].
+
+use hcube_api::Problem;
+use hcube_api::health::ClusterHealth;
+use hcube_broker::request::NodeReport;
+use hcube_broker::{Illness, LinkQuality};
+use hcube_core::ids::NodeId;
+use hcube_health::{DataFacts, DiskFacts, LinkFact, PeerFacts};
+
+use super::cluster_view::ClusterView;
+use super::description::describe;
+use super::plan_cache::PlanCache;
+use super::whole_view::{NodeReports, of_reports};
+use crate::linked_peers;
+use crate::service::broker::BrokerClient;
+
+pub(crate) async fn assess(
+    plans: &PlanCache,
+    broker: &BrokerClient,
+    reports: &NodeReports,
+) -> Result<ClusterHealth, Problem> {
+    let view = of_reports(&broker.view(), reports);
+    let cluster = describe(plans, &view).await?;
+    let all = reports
+        .iter()
+        .filter_map(|(node, report)| Some((view.label_of(*node)?, facts(&view, *node, report))));
+    Ok(hcube_health::assess(&cluster, &all.collect()))
+}
+
+fn facts(view: &ClusterView, node: NodeId, report: &NodeReport) -> PeerFacts {
+    let observed = &report.observations;
+    let link = |other: NodeId| {
+        let fact = match report.links.as_ref()?.missing_ms(other) {
+            Some(for_ms) => LinkFact::Missing { for_ms },
+            None if observed.peers.get(&other).is_some_and(|peer| peer.link == LinkQuality::Lossy) => {
+                LinkFact::Lossy
+            }
+            None => LinkFact::Good,
+        };
+        Some((view.label_of(other)?, fact))
+    };
+    PeerFacts {
+        links: linked_peers(&view.meta, node).into_keys().filter_map(link).collect(),
+        loses_packets: observed.illness == Some(Illness::LossyLinks),
+        disk: DiskFacts {
+            is_full: report.disk.is_some_and(|disk| disk.is_full),
+            space: report.disk.and_then(|disk| disk.space).map(|space| (space.free_bytes, space.total_bytes)),
+            message_bytes: report.disk.map_or(0, |disk| disk.record_bytes),
+            sync_wait_ms: observed.sync_wait_ms,
+            is_slow: matches!(observed.illness, Some(Illness::DiskSlow | Illness::DiskStalled)),
+            sync_ms: observed.sync_ms,
+        },
+        data: DataFacts::default(),
+        clock_offset_ms: report.clock_offset_ms,
+        slots_ahead_ms: report.slots_ahead_ms,
+    }
+}
