@@ -61,7 +61,7 @@ impl Watch {
     }
 }
 
-/// A leader confirms its leadership before it tells the latest offset.
+/// A leader confirms its leadership before it returns the latest offset.
 fn confirmation(topic: &TopicRef, partition: u16) -> Pull {
     Pull {
         topic: topic.clone(),
