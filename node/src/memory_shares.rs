@@ -35,7 +35,7 @@ shares! {
     SUBSCRIPTIONS = 8, "subscriptions";
     CHUNKS = 8, "messages that subscriptions send";
     FEEDS = 4, "reads that subscriptions share";
-    KAFKA_READS = 4, "reads that Kafka consumers share";
+    READ_CACHE = 4, "recent reads, and reads ahead";
     FETCH_SESSIONS = 1, "fetch sessions of Kafka consumers";
     KAFKA_GROUPS = 16, "Kafka's groups";
     KEY_INDEXES = 16, "indexes for reads by key";

@@ -50,6 +50,8 @@ const SUBSCRIBED_PARTITION_BYTES: usize = 1_300;
 /// Partitions with a permanent long poll, which all of their subscriptions share. Further partitions are polled in an
 /// interval. Less than half of the requests that the node accepts.
 const FOLLOWED_PARTITIONS_MAX: usize = 4_000;
+/// Memory for recent reads and reads ahead.
+const READ_CACHE_BYTES_MAX: usize = 64 << 20;
 
 /// Configuration of the ports for clients. Limits apply to each port separately.
 #[derive(Debug, Clone)]
@@ -190,6 +192,10 @@ pub(crate) struct Service {
 impl Service {
     pub fn new(node: Arc<Node>, config: Config, phases: watch::Receiver<Phase>) -> Self {
         let has_tls = node.config().tls_dir.is_some();
+        let shared_bytes =
+            shares::READ_CACHE.beside(shares::CHUNKS, config.chunk_bytes_max).min(READ_CACHE_BYTES_MAX);
+        // The rest is for reads ahead.
+        let read_cache = ReadCache::new(shared_bytes / 2);
         Self {
             access_control: has_tls.then(|| AccessControl::start(&node, &config.access)),
             audit: AuditLog::default(),
@@ -204,8 +210,8 @@ impl Service {
                 FOLLOWED_PARTITIONS_MAX,
                 shares::FEEDS.beside(shares::CHUNKS, config.chunk_bytes_max),
             ),
-            read_cache: ReadCache::default(),
-            kafka_reads: KafkaReads::new(shares::KAFKA_READS.beside(shares::CHUNKS, config.chunk_bytes_max)),
+            kafka_reads: KafkaReads::new(read_cache.clone(), shared_bytes / 2),
+            read_cache,
             fetch_session_memory: Arc::new(Semaphore::new(
                 shares::FETCH_SESSIONS.beside(shares::RESPONSES, config.response_bytes_max),
             )),

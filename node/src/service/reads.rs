@@ -6,4 +6,5 @@ pub(crate) mod kafka_reads;
 pub(crate) mod keys;
 pub(crate) mod read_cache;
 pub(crate) mod reader;
+pub(crate) mod shared_chunk;
 pub(crate) mod subscription;

@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use super::GroupClient;
 use super::availability::GroupRegistry;
-use crate::service::reads::feed::SharedChunk;
-use crate::service::reads::read_cache::ReadCache;
+use crate::service::reads::read_cache::{ReadCache, ReadSource};
 use crate::service::reads::reader::{ReadLimits, TopicReader};
+use crate::service::reads::shared_chunk::SharedChunk;
 
 /// Bytes of the reason of a dead message that are stored.
 const REASON_BYTES_MAX: usize = 200;
@@ -294,7 +294,7 @@ impl GroupClient {
     ) -> Result<Vec<BatchFrame>, Problem> {
         let reader = TopicReader::new(&self.broker, &self.topic);
         let (mut batches, mut from, mut bytes) = (Vec::new(), run.first, 0);
-        let source = (self.topic.id, partition, None);
+        let source = ReadSource::new(&reader, partition);
         while from < run.end && bytes < DELIVERY_BYTES_MAX {
             if let Some(batch) = cache.containing((source, from)).and_then(|chunk| chunk.part(from)) {
                 from = batch.end();

@@ -8,16 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use hcube_api::Problem;
-use hcube_api::messages::frames::BatchFrame;
-use hcube_core::ids::{NodeId, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::reader::TopicChunk;
+use super::read_cache::ReadSource;
+use super::shared_chunk::SharedChunk;
 
 /// A feed retains its last chunks for slower subscriptions: at most this many, and at most [`RETAINED_BYTES`], but always the
 /// last one.
@@ -30,75 +28,10 @@ const READ_BYTES: usize = 1 << 20;
 /// A feed is closed when one of its subscriptions has received nothing for this long. The others then start a new feed.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Records in a part of a chunk. Finding a record takes time in proportion to those before it in its batch.
-const PART_RECORDS: u32 = 64;
-
-/// A partition of a topic, and the replica to read from, if the client chose one.
-pub(crate) type FeedSource = (TopicId, u16, Option<NodeId>);
-
-/// A chunk that several subscriptions or consumers receive. It is encoded once for each format.
-#[derive(Debug)]
-pub(crate) struct SharedChunk {
-    pub chunk: TopicChunk,
-    /// The offset after the last record.
-    pub end: u64,
-    /// Events whose cursor contains this partition only.
-    events: Encoded,
-    frames: Encoded,
-    /// `None` if a batch is damaged.
-    parts: OnceLock<Option<Vec<BatchFrame>>>,
-}
-
-type Encoded = OnceLock<Result<Bytes, Box<Problem>>>;
-
-impl SharedChunk {
-    pub fn new(chunk: TopicChunk, end: u64) -> Self {
-        Self { chunk, end, events: OnceLock::new(), frames: OnceLock::new(), parts: OnceLock::new() }
-    }
-
-    /// The chunk as events. `encode` runs on the first call.
-    pub fn events(&self, encode: impl FnOnce() -> Result<Bytes, Problem>) -> Result<Bytes, Problem> {
-        get_or_encode(&self.events, encode)
-    }
-
-    /// The chunk as frames.
-    pub fn frames(&self) -> Result<Bytes, Problem> {
-        get_or_encode(&self.frames, || self.chunk.encoded_frames())
-    }
-
-    /// A small batch with this record. Consumers of a group often take single messages of a large one.
-    pub fn part(&self, offset: u64) -> Option<BatchFrame> {
-        let parts = self.parts.get_or_init(|| self.split()).as_ref()?;
-        let part = parts.get(parts.partition_point(|part| part.end() <= offset))?;
-        (part.base_offset <= offset).then(|| part.clone())
-    }
-
-    fn split(&self) -> Option<Vec<BatchFrame>> {
-        let mut parts = Vec::new();
-        for frame in self.chunk.stored_frames().ok()? {
-            let offsets = (frame.base_offset..).step_by(PART_RECORDS as usize);
-            let batches = frame.batch.split(PART_RECORDS).ok()?;
-            parts.extend(offsets.zip(batches).map(|(base_offset, batch)| BatchFrame {
-                base_offset,
-                batch,
-                ..frame
-            }));
-        }
-        Some(parts)
-    }
-}
-
-fn get_or_encode(
-    encoded: &Encoded,
-    encode: impl FnOnce() -> Result<Bytes, Problem>,
-) -> Result<Bytes, Problem> {
-    encoded.get_or_init(|| encode().map_err(Box::new)).clone().map_err(|problem| *problem)
-}
-
 /// The feeds of all partitions.
 #[derive(Debug)]
 pub(crate) struct Feeds {
-    by_source: Mutex<BTreeMap<FeedSource, Weak<Feed>>>,
+    by_source: Mutex<BTreeMap<ReadSource, Weak<Feed>>>,
     /// Permits for the long polls of feeds.
     pub waits: Semaphore,
     /// Permits for other reads, by feeds and by subscriptions that are catching up.
@@ -155,7 +88,7 @@ impl Feeds {
     /// Joins the feed of a partition at an offset. Without a feed, a new one starts there, and `spawn` starts its task.
     pub fn join(
         &self,
-        source: FeedSource,
+        source: ReadSource,
         from: u64,
         spawn: impl FnOnce(Weak<Feed>) -> AbortHandle,
     ) -> JoinedFeed {
@@ -251,9 +184,11 @@ impl Drop for Feed {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use hcube_broker::request::StoredBatch;
 
     use super::*;
+    use crate::service::reads::reader::TopicChunk;
 
     fn chunk(from: u64) -> TopicChunk {
         TopicChunk { from, ..TopicChunk::default() }
@@ -266,7 +201,7 @@ mod tests {
             is_new = true;
             tokio::spawn(std::future::pending::<()>()).abort_handle()
         };
-        match feeds.join((TopicId(1), 0, None), from, spawn) {
+        match feeds.join(ReadSource::EXAMPLE, from, spawn) {
             JoinedFeed::Joined(feed, chunks) => Some((feed, chunks, is_new)),
             JoinedFeed::Behind => None,
         }
@@ -336,12 +271,5 @@ mod tests {
         assert!(feed.push(large(0)) && feed.push(large(1)));
         assert!(chunks.try_recv().unwrap().unwrap().upgrade().is_none());
         assert!(chunks.try_recv().unwrap().unwrap().upgrade().is_some());
-    }
-
-    #[test]
-    fn events_are_encoded_once() {
-        let shared = SharedChunk::new(chunk(0), 1);
-        assert_eq!(shared.events(|| Ok("x".into())).unwrap(), "x");
-        assert_eq!(shared.events(|| unreachable!()).unwrap(), "x");
     }
 }

@@ -9,50 +9,22 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use hcube_api::Problem;
 use hcube_broker::ReadBounds;
-use hcube_broker::transaction::Isolation;
-use hcube_core::ids::TopicId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use super::read_cache::{CachedChunk, ReadCache, TTL};
+use super::read_cache::{ReadCache, ReadSource, SourceOffset, TTL};
 use super::reader::TopicReader;
-use super::reader::kafka_chunk::{KafkaChunk, PlacedBatch};
+use super::reader::kafka_chunk::{KafkaChunk, read_placed};
+use super::shared_chunk::SharedChunk;
 
-/// Memory for recent reads at most, and again for those ahead.
-const BYTES_MAX: usize = 32 << 20;
-/// Memory of a cached chunk without its batches.
-const ENTRY_BYTES: usize = 400;
-
-/// Readers with the same source receive the same batches, unless the partition is compacted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct KafkaSource {
-    topic: TopicId,
-    partition: u16,
-    isolation: Isolation,
-    /// A chunk from before a deletion may begin with deleted records.
-    log_start: u64,
-}
-
-/// With the offset at which a read begins.
-type SourceOffset = (KafkaSource, u64);
 /// Each of its readers continues it, so it does not depend on a slow client.
-type SharedRead = Shared<BoxFuture<'static, Result<Arc<KafkaChunk>, Problem>>>;
-
-impl CachedChunk for KafkaChunk {
-    fn end(&self) -> u64 {
-        self.next_offset(0)
-    }
-
-    fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.batch_bytes() + self.batches.len() * size_of::<PlacedBatch>()
-    }
-}
+type SharedRead = Shared<BoxFuture<'static, Result<Arc<SharedChunk>, Problem>>>;
 
 /// The shared reads of a peer. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct KafkaReads {
-    recent: ReadCache<KafkaSource, KafkaChunk>,
+    recent: ReadCache,
     /// Reads in progress. Those ahead stay until a consumer takes them, so that other reads do not evict them.
     pending: Arc<Mutex<BTreeMap<SourceOffset, PendingRead>>>,
     /// One permit for each byte that may be read ahead.
@@ -75,14 +47,8 @@ impl Drop for PendingGuard {
 }
 
 impl KafkaReads {
-    /// Uses up to `memory` bytes.
-    pub fn new(memory: usize) -> Self {
-        let bytes = BYTES_MAX.min(memory / 2);
-        Self {
-            recent: ReadCache::new(bytes),
-            pending: Arc::default(),
-            ahead: Arc::new(Semaphore::new(bytes)),
-        }
+    pub fn new(recent: ReadCache, ahead_bytes_max: usize) -> Self {
+        Self { recent, pending: Arc::default(), ahead: Arc::new(Semaphore::new(ahead_bytes_max)) }
     }
 
     /// Like [`KafkaChunk::read`], for a partition that is not compacted. The offset is within its current bounds.
@@ -96,12 +62,7 @@ impl KafkaReads {
         bounds: ReadBounds,
         bytes_max: usize,
     ) -> Result<KafkaChunk, Problem> {
-        let source = KafkaSource {
-            topic: reader.topic.id,
-            partition,
-            isolation: reader.isolation,
-            log_start: bounds.log_start,
-        };
+        let source = ReadSource::new(reader, partition).for_kafka(bounds.log_start);
         let mut out = KafkaChunk::empty(bounds);
         let mut next = from;
         let mut left = bytes_max;
@@ -118,8 +79,8 @@ impl KafkaReads {
                     Err(_reported_with_the_next_read) => break,
                 },
             };
-            out.bounds = out.bounds.later(chunk.bounds);
-            let batches = &chunk.batches[chunk.batches.partition_point(|batch| batch.end <= next)..];
+            out.bounds = out.bounds.later(chunk.chunk.bounds());
+            let batches = &chunk.kafka[chunk.kafka.partition_point(|batch| batch.end <= next)..];
             for batch in batches {
                 if batch.bytes() > left && !out.batches.is_empty() {
                     return Ok(out);
@@ -139,12 +100,12 @@ impl KafkaReads {
         reader: &TopicReader,
         key: SourceOffset,
         bytes: usize,
-    ) -> Result<Arc<KafkaChunk>, Problem> {
+    ) -> Result<Arc<SharedChunk>, Problem> {
         let begin = || PendingRead { read: shared_read(reader, key, bytes), _ahead: None };
         let read = self.pending().entry(key).or_insert_with(begin).read.clone();
         let _guard = PendingGuard(self.clone(), key);
         let chunk = read.await?;
-        if !chunk.batches.is_empty() {
+        if !chunk.kafka.is_empty() {
             self.recent.put(key, &chunk);
         }
         Ok(chunk)
@@ -175,7 +136,9 @@ impl KafkaReads {
 
 fn shared_read(reader: &TopicReader, (source, from): SourceOffset, bytes: usize) -> SharedRead {
     let reader = reader.clone();
-    async move { KafkaChunk::read(&reader, source.partition, from, bytes).await.map(Arc::new) }
-        .boxed()
-        .shared()
+    let read = async move {
+        let (chunk, batches) = read_placed(&reader, source.partition, from, bytes).await?;
+        Ok(Arc::new(SharedChunk::for_kafka(chunk, batches)))
+    };
+    read.boxed().shared()
 }

@@ -1,84 +1,86 @@
-//! Caches recent reads for a second, so that subscriptions that catch up and the consumers of groups share them.
+//! Caches recent reads for a second, so that subscriptions, groups and Kafka's consumers share them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use hcube_broker::transaction::Isolation;
+use hcube_core::ids::{NodeId, TopicId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use super::feed::{FeedSource, SharedChunk};
+use super::reader::TopicReader;
+use super::shared_chunk::SharedChunk;
 
-/// Bytes of all cached batches, unless a cache has its own limit. Their encoded forms may take the same again.
-const BYTES_MAX: usize = 8 << 20;
 pub(crate) const TTL: Duration = Duration::from_secs(1);
 
-/// The result of a read.
-pub(crate) trait CachedChunk: Send + Sync + 'static {
-    /// The offset after the last record.
-    fn end(&self) -> u64;
-
-    fn bytes(&self) -> usize;
+/// Readers with the same source receive the same batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReadSource {
+    topic: TopicId,
+    pub partition: u16,
+    replica: Option<NodeId>,
+    isolation: Isolation,
+    /// Kafka's consumers receive batches of any size, which are cut at this start of the partition.
+    kafka_start: Option<u64>,
 }
 
-impl CachedChunk for SharedChunk {
-    fn end(&self) -> u64 {
-        self.end
+impl ReadSource {
+    #[cfg(test)]
+    pub const EXAMPLE: Self = Self {
+        topic: TopicId(1),
+        partition: 0,
+        replica: None,
+        isolation: Isolation::Visible,
+        kafka_start: None,
+    };
+
+    pub fn new(reader: &TopicReader, partition: u16) -> Self {
+        let TopicReader { replica, isolation, .. } = *reader;
+        Self { topic: reader.topic.id, partition, replica, isolation, kafka_start: None }
     }
 
-    fn bytes(&self) -> usize {
-        self.chunk.bytes()
+    pub fn for_kafka(self, log_start: u64) -> Self {
+        Self { kafka_start: Some(log_start), ..self }
     }
 }
 
-/// The cache. A key has a partition `S`, and the offset at which the read began.
-///
-/// Reads are not coalesced: a read runs inside the response of its subscription, and stops when that client does not read.
-#[derive(Debug)]
-pub(crate) struct ReadCache<S = FeedSource, C = SharedChunk> {
-    entries: Arc<Mutex<CachedReads<S, C>>>,
+/// With the offset at which a read begins.
+pub(crate) type SourceOffset = (ReadSource, u64);
+
+/// The recent reads of a peer. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct ReadCache {
+    entries: Arc<Mutex<CachedReads>>,
     bytes_max: usize,
 }
 
-#[derive(Debug)]
-struct CachedReads<S, C> {
-    chunks: BTreeMap<(S, u64), Arc<C>>,
+#[derive(Debug, Default)]
+struct CachedReads {
+    chunks: BTreeMap<SourceOffset, Arc<SharedChunk>>,
     /// The time of insertion, the key and the size of each chunk, oldest first.
-    queue: VecDeque<(Instant, (S, u64), usize)>,
+    queue: VecDeque<(Instant, SourceOffset, usize)>,
     bytes: usize,
 }
 
-impl Default for ReadCache {
-    fn default() -> Self {
-        Self::new(BYTES_MAX)
-    }
-}
-
-impl<S, C> Clone for ReadCache<S, C> {
-    fn clone(&self) -> Self {
-        Self { entries: Arc::clone(&self.entries), bytes_max: self.bytes_max }
-    }
-}
-
-impl<S: Copy + Ord + Send + 'static, C: CachedChunk> ReadCache<S, C> {
+impl ReadCache {
     pub fn new(bytes_max: usize) -> Self {
-        let entries = CachedReads { chunks: BTreeMap::new(), queue: VecDeque::new(), bytes: 0 };
-        Self { entries: Arc::new(Mutex::new(entries)), bytes_max }
+        Self { entries: Arc::default(), bytes_max }
     }
 
-    pub fn get(&self, key: (S, u64)) -> Option<Arc<C>> {
+    pub fn get(&self, key: SourceOffset) -> Option<Arc<SharedChunk>> {
         self.lock().chunks.get(&key).cloned()
     }
 
     /// The nearest chunk that begins at this offset or before, if it has that record.
-    pub fn containing(&self, (source, offset): (S, u64)) -> Option<Arc<C>> {
+    pub fn containing(&self, (source, offset): SourceOffset) -> Option<Arc<SharedChunk>> {
         let entries = self.lock();
         let (_, chunk) = entries.chunks.range((source, 0)..=(source, offset)).next_back()?;
-        (offset < chunk.end()).then(|| Arc::clone(chunk))
+        (offset < chunk.end).then(|| Arc::clone(chunk))
     }
 
-    pub fn put(&self, key: (S, u64), chunk: &Arc<C>) {
+    pub fn put(&self, key: SourceOffset, chunk: &Arc<SharedChunk>) {
         let mut entries = self.lock();
         if entries.chunks.contains_key(&key) {
             return;
@@ -109,12 +111,12 @@ impl<S: Copy + Ord + Send + 'static, C: CachedChunk> ReadCache<S, C> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, CachedReads<S, C>> {
+    fn lock(&self) -> MutexGuard<'_, CachedReads> {
         self.entries.lock()
     }
 }
 
-impl<S: Ord, C> CachedReads<S, C> {
+impl CachedReads {
     fn remove_oldest(&mut self) {
         if let Some((_, key, bytes)) = self.queue.pop_front() {
             self.chunks.remove(&key);
@@ -126,12 +128,12 @@ impl<S: Ord, C> CachedReads<S, C> {
 #[cfg(test)]
 mod tests {
     use hcube_broker::request::StoredBatch;
-    use hcube_core::ids::TopicId;
 
     use super::super::reader::TopicChunk;
     use super::*;
 
-    const SOURCE: FeedSource = (TopicId(1), 0, None);
+    const SOURCE: ReadSource = ReadSource::EXAMPLE;
+    const BYTES_MAX: usize = 1 << 20;
 
     fn put(cache: &ReadCache, from: u64, bytes: usize) {
         let batches = vec![StoredBatch { base_offset: from, timestamp_ms: 0, batch: vec![0; bytes].into() }];
@@ -141,7 +143,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn chunks_expire() {
-        let cache = ReadCache::default();
+        let cache = ReadCache::new(BYTES_MAX);
         for _ in 0..2 {
             assert!(cache.get((SOURCE, 5)).is_none());
             put(&cache, 5, 10);
@@ -158,8 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_chunks_are_evicted_first() {
-        let cache = ReadCache::default();
-        (0..5).for_each(|from| put(&cache, from, BYTES_MAX / 4));
+        let cache = ReadCache::new(BYTES_MAX);
+        (0..5).for_each(|from| put(&cache, from, BYTES_MAX / 9));
         let left: Vec<u64> = cache.lock().chunks.keys().map(|(_, from)| *from).collect();
         assert_eq!(left, [1, 2, 3, 4]);
     }

@@ -21,9 +21,11 @@ use hcube_core::ids::Vertex;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::sleep;
 
-use super::feed::{Feed, FeedItem, FeedSource, Feeds, JoinedFeed, SharedChunk};
+use super::feed::{Feed, FeedItem, Feeds, JoinedFeed};
+use super::read_cache::ReadSource;
 use super::reader::partitions::{CONCURRENCY, start_position};
 use super::reader::{ReadLimits, TopicChunk, TopicReader, damaged_batch};
+use super::shared_chunk::SharedChunk;
 use crate::service::Service;
 use crate::service::error::isolated;
 
@@ -210,8 +212,8 @@ impl PartitionPoll {
         read_with_retry(&self.reader, self.partition, from, limits, Some(&self.service.feeds.reads)).await
     }
 
-    fn source(&self) -> FeedSource {
-        (self.reader.topic.id, self.partition, self.reader.replica)
+    fn source(&self) -> ReadSource {
+        ReadSource::new(&self.reader, self.partition)
     }
 
     /// Joins the feed of this partition.
@@ -279,7 +281,7 @@ impl PartitionPoll {
 
 /// Reads new records for all subscriptions at the end of a partition. Without a permit for a long poll, it polls in an
 /// interval.
-async fn run_feed(service: Arc<Service>, reader: TopicReader, source: FeedSource, feed: Weak<Feed>) {
+async fn run_feed(service: Arc<Service>, reader: TopicReader, source: ReadSource, feed: Weak<Feed>) {
     let Feeds { waits, reads, .. } = &service.feeds;
     let limits = ReadLimits { records: RECORDS_MAX, bytes: PARTITION_BYTES.1, wait_ms: LONG_POLL_MS };
     let no_wait = ReadLimits { wait_ms: 0, ..limits };
@@ -287,8 +289,10 @@ async fn run_feed(service: Arc<Service>, reader: TopicReader, source: FeedSource
         let Some(next) = feed.upgrade().map(|feed| feed.next()) else { return };
         let from = StartPosition::Offset(next);
         let (chunk, has_waited) = match waits.try_acquire() {
-            Ok(_permit) => (read_with_retry(&reader, source.1, from, limits, None).await, true),
-            Err(_none) => (read_with_retry(&reader, source.1, from, no_wait, Some(reads)).await, false),
+            Ok(_permit) => (read_with_retry(&reader, source.partition, from, limits, None).await, true),
+            Err(_none) => {
+                (read_with_retry(&reader, source.partition, from, no_wait, Some(reads)).await, false)
+            }
         };
         if !has_waited && chunk.as_ref().is_ok_and(|chunk| chunk.batches.is_empty()) {
             sleep(POLL_INTERVAL).await;

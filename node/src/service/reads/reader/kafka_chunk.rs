@@ -26,7 +26,7 @@ impl PlacedBatch {
     }
 }
 
-/// Batches that follow each other in a partition.
+/// What a response has of one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct KafkaChunk {
     pub bounds: ReadBounds,
@@ -48,28 +48,8 @@ impl KafkaChunk {
         from: u64,
         bytes: usize,
     ) -> Result<Self, Problem> {
-        let records = if bytes > 0 { u32::MAX } else { 0 };
-        let limits =
-            ReadLimits { records, bytes: u32::try_from(bytes).unwrap_or(u32::MAX).max(1), wait_ms: 0 };
-        let chunk = reader.read_stored(partition, StartPosition::Offset(from), limits).await?;
-        let stamps = !chunk.batches.is_empty()
-            && reader.broker.handle.meta().typed_settings(reader.topic.id).has_append_times;
-        let bounds = chunk.bounds();
-        let shared = chunk.batches.iter().map(|stored| share(&chunk, stored, stamps));
-        if let Some(batches) = shared.collect() {
-            return Ok(Self { bounds, batches });
-        }
-        run_blocking(chunk.stored_bytes(), move || {
-            let mut batches = Vec::with_capacity(chunk.batches.len());
-            for stored in &chunk.batches {
-                match share(&chunk, stored, stamps) {
-                    Some(batch) => batches.push(batch),
-                    None => batches.extend(convert(&chunk, stored, stamps).map_err(|error| damaged(&error))?),
-                }
-            }
-            Ok(Self { bounds, batches })
-        })
-        .await
+        let (chunk, batches) = read_placed(reader, partition, from, bytes).await?;
+        Ok(Self { bounds: chunk.bounds(), batches })
     }
 
     pub fn batch_bytes(&self) -> usize {
@@ -80,6 +60,35 @@ impl KafkaChunk {
     pub fn next_offset(&self, from: u64) -> u64 {
         self.batches.last().map_or(from, |batch| batch.end)
     }
+}
+
+/// Like [`KafkaChunk::read`], and also returns what was read.
+pub(crate) async fn read_placed(
+    reader: &TopicReader,
+    partition: u16,
+    from: u64,
+    bytes: usize,
+) -> Result<(TopicChunk, Vec<PlacedBatch>), Problem> {
+    let records = if bytes > 0 { u32::MAX } else { 0 };
+    let limits = ReadLimits { records, bytes: u32::try_from(bytes).unwrap_or(u32::MAX).max(1), wait_ms: 0 };
+    let chunk = reader.read_stored(partition, StartPosition::Offset(from), limits).await?;
+    let stamps = !chunk.batches.is_empty()
+        && reader.broker.handle.meta().typed_settings(reader.topic.id).has_append_times;
+    let shared = chunk.batches.iter().map(|stored| share(&chunk, stored, stamps));
+    if let Some(batches) = shared.collect() {
+        return Ok((chunk, batches));
+    }
+    run_blocking(chunk.stored_bytes(), move || {
+        let mut batches = Vec::with_capacity(chunk.batches.len());
+        for stored in &chunk.batches {
+            match share(&chunk, stored, stamps) {
+                Some(batch) => batches.push(batch),
+                None => batches.extend(convert(&chunk, stored, stamps).map_err(|error| damaged(&error))?),
+            }
+        }
+        Ok((chunk, batches))
+    })
+    .await
 }
 
 /// `None` unless consumers receive the batch as it is. It then has the checksum of its producer. `stamps` is whether the topic

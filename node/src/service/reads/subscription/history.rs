@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::memory::ChunkMemory;
 use super::{BufferedChunk, Disconnected, StartOffsets, SubscribedChunk, SubscriptionMemory};
-use crate::service::reads::feed::SharedChunk;
 use crate::service::reads::reader::partitions::CONCURRENCY;
 use crate::service::reads::reader::{ReadLimits, TopicChunk, TopicReader};
+use crate::service::reads::shared_chunk::SharedChunk;
 
 /// Subscriptions to more partitions receive stored records in any order of partitions. Sorting needs some of each in memory.
 const PARTITIONS_MAX: usize = 64;

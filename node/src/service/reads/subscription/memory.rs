@@ -8,7 +8,7 @@ use hcube_api::Problem;
 use crate::service::access::admission::ClientConnection;
 use crate::service::access::connection::ConnectionState;
 use crate::service::limits::memory::{MemoryBudget, Reservation};
-use crate::service::reads::feed::SharedChunk;
+use crate::service::reads::shared_chunk::SharedChunk;
 
 /// Smaller chunks are not counted. Most new messages are in such chunks, which many subscriptions share.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
