@@ -1,13 +1,14 @@
 //! Shared state of all reconciles.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hcube_crd::Hypercube;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::runtime::reflector::Store;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 
 use crate::build::BuildDefaults;
 use crate::events::EventPublisher;
@@ -93,7 +94,7 @@ impl Context {
 
     /// Returns the zone of a Kubernetes node, or an empty string if it is unknown. Zones are cached.
     pub async fn zone(&self, node: &str) -> String {
-        let cached = self.zones.lock().unwrap_or_else(PoisonError::into_inner).get(node).cloned();
+        let cached = self.zones.lock().get(node).cloned();
         if let Some(zone) = cached {
             return zone;
         }
@@ -101,10 +102,7 @@ impl Context {
             Ok(found) => {
                 let labels = found.metadata.labels.unwrap_or_default();
                 let zone = labels.get(ZONE_LABEL).cloned().unwrap_or_default();
-                self.zones
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .insert(node.to_owned(), zone.clone());
+                self.zones.lock().insert(node.to_owned(), zone.clone());
                 zone
             }
             // The operator may lack the permission to read nodes. Zones are then ignored.

@@ -8,7 +8,6 @@ use crate::readme;
 
 /// Returns status and message of a resource.
 #[track_caller]
-#[must_use]
 pub fn health(object: &Value) -> (String, String) {
     let script = format!(
         "obj = {}\nlocal health = (function()\n{}\nend)()\nprint(health.status)\nprint(health.message)",

@@ -20,7 +20,6 @@ pub const BATCH_BYTES: u64 = (MESSAGE_BYTES * BATCH_MESSAGES) as u64;
 pub const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The NDJSON body of one large publish. All messages differ, so that they do not compress well.
-#[must_use]
 pub fn batch(number: u64) -> Vec<u8> {
     let mut body = Vec::with_capacity(BATCH_MESSAGES * (MESSAGE_BYTES + 20));
     for message in 0..BATCH_MESSAGES {

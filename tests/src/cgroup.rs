@@ -15,7 +15,6 @@ pub struct SmallMemory {
 
 impl SmallMemory {
     /// `None` if this user may not create control groups.
-    #[must_use]
     pub fn new(mib: u64) -> Option<Self> {
         let name = format!("hcube-tests-{}", std::process::id());
         let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
@@ -57,7 +56,6 @@ impl SmallMemory {
     ///
     /// # Panics
     /// If the kernel does not say it.
-    #[must_use]
     pub fn kills(&self) -> u64 {
         let events = fs::read_to_string(self.dir.join(self.events)).expect("the group has events");
         let kills = events.lines().find_map(|line| line.strip_prefix("oom_kill "));

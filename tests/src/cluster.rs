@@ -35,7 +35,6 @@ pub struct Shape {
 
 impl Shape {
     /// This many peers with three replicas and 16 slots. Fewer slots than the default make tests faster.
-    #[must_use]
     pub fn of(peers: u16) -> Self {
         Self { peers, slots: 16, replication: 3 }
     }
@@ -55,19 +54,16 @@ pub struct LocalCluster {
 
 impl LocalCluster {
     /// Starts this many peers.
-    #[must_use]
     pub fn up(peers: u16) -> Self {
         Self::start_with(Shape::of(peers), |_| {})
     }
 
     /// Starts peers that need TLS and a token. [`Self::command`] has both.
-    #[must_use]
     pub fn up_with_tls(peers: u16) -> Self {
         Self::launch(Shape::of(peers), true, |_| {})
     }
 
     /// Starts peers after `prepare` was called with their directory.
-    #[must_use]
     pub fn start_with(shape: Shape, prepare: impl FnOnce(&Path)) -> Self {
         Self::launch(shape, false, prepare)
     }
@@ -92,56 +88,47 @@ impl LocalCluster {
     }
 
     /// Directory with the data, logs and secrets of all peers.
-    #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    #[must_use]
     pub fn vertices(&self) -> std::ops::Range<u16> {
         0..self.shape.peers
     }
 
-    #[must_use]
     pub fn label(&self, vertex: u16) -> String {
         let digits = (u16::BITS - (self.shape.peers - 1).leading_zeros()).max(1) as usize;
         format!("{vertex:0digits$b}")
     }
 
     #[track_caller]
-    #[must_use]
     pub fn vertex(&self, label: &str) -> u16 {
         u16::from_str_radix(label, 2).unwrap_or_else(|error| panic!("{label:?}: {error}"))
     }
 
     /// Client URL of a peer.
-    #[must_use]
     pub fn endpoint(&self, vertex: u16) -> String {
         let scheme = if self.has_tls { "https" } else { "http" };
         format!("{scheme}://127.0.0.1:{}", self.base_port + vertex)
     }
 
     /// Client URLs of all peers.
-    #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.vertices().map(|vertex| self.endpoint(vertex)).collect()
     }
 
     /// Port for connections of other peers.
-    #[must_use]
     pub fn peer_port(&self, vertex: u16) -> u16 {
         self.base_port + STRIDE + vertex
     }
 
     /// Port for administration.
-    #[must_use]
     pub fn admin_port(&self, vertex: u16) -> u16 {
         self.base_port + 2 * STRIDE + vertex
     }
 
     /// Runs `hcube local ...` on this hypercube.
     #[track_caller]
-    #[must_use]
     pub fn local(&self, arguments: &[&str]) -> CommandOutput {
         let mut command = program::command(&["local"]);
         command.args(arguments).arg("--dir").arg(&self.dir);
@@ -149,7 +136,6 @@ impl LocalCluster {
     }
 
     /// A command `hcube ...` with the endpoints of all peers.
-    #[must_use]
     pub fn command(&self, arguments: &[&str]) -> std::process::Command {
         let mut command = program::with_peers(&self.endpoints(), arguments);
         if self.has_tls {
@@ -161,7 +147,6 @@ impl LocalCluster {
 
     /// Runs `hcube ...` with the endpoints of all peers.
     #[track_caller]
-    #[must_use]
     pub fn hcube(&self, arguments: &[&str]) -> CommandOutput {
         program::run(self.command(arguments))
     }
@@ -208,7 +193,6 @@ impl LocalCluster {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn node_id(&self, vertex: u16) -> u64 {
         let cluster = self.get(0, "/v1/cluster").expect(200).json();
         let id = cluster["members"][usize::from(vertex)]["node_id"].as_u64();
@@ -228,7 +212,6 @@ impl LocalCluster {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn process(&self, vertex: u16) -> PeerPid {
         let peers = self.processes();
         let peer = peers.get(usize::from(vertex)).cloned().flatten();
@@ -257,7 +240,6 @@ impl Drop for LocalCluster {
 }
 
 /// Finds a base port with which all ports of this many peers are free.
-#[must_use]
 pub fn free_base_port(peers: u16) -> u16 {
     static TURN: AtomicU16 = AtomicU16::new(0);
     let stride = 3 * STRIDE;

@@ -19,7 +19,6 @@ pub struct SseEvent {
 impl SseEvent {
     /// The value of a text message.
     #[track_caller]
-    #[must_use]
     pub fn value(&self) -> &str {
         assert_eq!(self.name, "message", "{self:?}");
         self.data["value"].as_str().unwrap_or_else(|| panic!("no text: {self:?}"))
@@ -32,7 +31,6 @@ pub struct Events(Receiver<SseEvent>);
 
 impl Events {
     /// Subscribes, and resumes after `last_id` if there is one.
-    #[must_use]
     pub fn open(url: &str, last_id: Option<&str>) -> Self {
         let client = http::builder().timeout(None).build().expect("these settings are valid");
         let mut request = client.get(url).header("accept", "text/event-stream");
@@ -74,7 +72,6 @@ impl Events {
 
     /// The next event, or `None` at the end of the stream. Panics on timeout.
     #[track_caller]
-    #[must_use]
     pub fn next(&self, timeout: Duration) -> Option<SseEvent> {
         match self.0.recv_timeout(timeout) {
             Ok(event) => Some(event),
@@ -85,7 +82,6 @@ impl Events {
 
     /// The next `count` messages.
     #[track_caller]
-    #[must_use]
     pub fn take(&self, count: usize, timeout: Duration) -> Vec<SseEvent> {
         let deadline = Instant::now() + timeout;
         let mut events = Vec::new();
@@ -101,7 +97,6 @@ impl Events {
 
     /// All events until the stream ends.
     #[track_caller]
-    #[must_use]
     pub fn rest(&self, timeout: Duration) -> Vec<SseEvent> {
         let deadline = Instant::now() + timeout;
         std::iter::from_fn(|| self.next(deadline.saturating_duration_since(Instant::now()))).collect()

@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 /// The table in Markdown. Each row has a title and its figures.
-#[must_use]
 pub fn figure_table(rows: &[(&str, String)]) -> String {
     let mut text = "| | measured |\n|---|---|\n".to_owned();
     for (title, figures) in rows {
@@ -14,7 +13,6 @@ pub fn figure_table(rows: &[(&str, String)]) -> String {
 }
 
 /// Prints the result of a program to stdout.
-#[must_use]
 pub fn print_result(text: &str) -> ExitCode {
     match std::io::stdout().write_all(text.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -23,7 +21,6 @@ pub fn print_result(text: &str) -> ExitCode {
 }
 
 /// Figures of repeated measurements, with a number of decimal places.
-#[must_use]
 pub fn list(figures: &[f64], decimals: usize) -> String {
     let figures: Vec<String> = figures.iter().map(|figure| format!("{figure:.decimals$}")).collect();
     figures.join(", ")

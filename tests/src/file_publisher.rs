@@ -32,7 +32,6 @@ pub struct FilePublisher {
 
 impl FilePublisher {
     /// Starts the command. Each line is one message; the lines share sixteen keys.
-    #[must_use]
     pub fn start(cluster: &LocalCluster, topic: &str, name: &str) -> Self {
         let path: PathBuf = cluster.dir().join(format!("{name}.ndjson"));
         let made = Command::new("mkfifo").arg(&path).status();
@@ -62,7 +61,6 @@ impl FilePublisher {
 
     /// Closes the pipe, waits for the command, and checks that each line was acknowledged exactly once.
     #[track_caller]
-    #[must_use]
     pub fn finish(self) -> Vec<Acked> {
         self.done.store(true, Ordering::Relaxed);
         let output: CommandOutput = self.running.finish(TIMEOUT).expect_code(0);

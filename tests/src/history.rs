@@ -23,7 +23,6 @@ pub struct StoredMessage {
 pub type Reading = BTreeMap<u16, Vec<StoredMessage>>;
 
 /// The value of a publisher's n-th message, unique within a test.
-#[must_use]
 pub fn value(publisher: &str, number: u64) -> String {
     format!("{publisher}#{number}")
 }
@@ -39,7 +38,6 @@ fn parse(value: &str) -> Option<(&str, u64)> {
 /// - Each acknowledged message is stored at its acknowledged offset.
 /// - No value is stored twice, acknowledged or not.
 /// - Within a partition, the messages of each publisher are in the order of their numbers.
-#[must_use]
 pub fn violations(acked: &[Acked], reading: &Reading) -> Vec<String> {
     let mut violations = Vec::new();
     let mut seen: BTreeMap<&str, (u16, u64)> = BTreeMap::new();

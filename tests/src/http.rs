@@ -16,7 +16,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(20);
 static CREDENTIALS: RwLock<BTreeMap<u16, HeaderValue>> = RwLock::new(BTreeMap::new());
 
 /// A client without proxies.
-#[must_use]
 pub fn client() -> Client {
     builder().build().expect("these settings are valid")
 }
@@ -74,7 +73,6 @@ impl HttpResponse {
 
     /// Asserts the status.
     #[track_caller]
-    #[must_use]
     pub fn expect(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{self}");
         self
@@ -82,7 +80,6 @@ impl HttpResponse {
 
     /// Asserts a complete problem document (RFC 9457) with this status and code.
     #[track_caller]
-    #[must_use]
     pub fn expect_problem(self, status: u16, code: &str) -> Self {
         assert_eq!((self.status, self.code().as_str()), (status, code), "{self}");
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{self}");
@@ -93,25 +90,21 @@ impl HttpResponse {
         self
     }
 
-    #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
     #[track_caller]
-    #[must_use]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("no JSON ({error}): {self}"))
     }
 
     /// The code of a problem document, empty for other bodies.
-    #[must_use]
     pub fn code(&self) -> String {
         let document: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         document["code"].as_str().unwrap_or_default().to_owned()
     }
 
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(String::as_str)
     }

@@ -30,7 +30,6 @@ pub use readme_shell::ReadmeShell;
 use serde_json::{Value, json};
 
 /// The spec of a small Hypercube, with three replicas if there are at least three peers.
-#[must_use]
 pub fn spec(replicas: u16) -> Value {
     json!({
         "replicas": replicas,
@@ -48,7 +47,6 @@ pub fn spec(replicas: u16) -> Value {
 
 /// Builds and loads an image with `tests/kind/test-image`, and returns its name.
 #[track_caller]
-#[must_use]
 pub fn load_test_image(tag: &str) -> String {
     let mut build = std::process::Command::new(operator::repository("tests/kind/test-image"));
     build.arg(tag);
@@ -57,7 +55,6 @@ pub fn load_test_image(tag: &str) -> String {
 }
 
 /// A Hypercube resource.
-#[must_use]
 pub fn resource(name: &str, spec: &Value) -> Value {
     json!({
         "apiVersion": "hcube.dev/v1alpha1",
@@ -68,7 +65,6 @@ pub fn resource(name: &str, spec: &Value) -> Value {
 }
 
 /// A HypercubeTopic resource. `hypercube` is a reference like `{"name": "demo"}`; `changes` are merged into the spec.
-#[must_use]
 pub fn topic(name: &str, hypercube: &Value, changes: &Value) -> Value {
     let mut object = json!({
         "apiVersion": "hcube.dev/v1alpha1",
@@ -82,20 +78,17 @@ pub fn topic(name: &str, hypercube: &Value, changes: &Value) -> Value {
     object
 }
 
-#[must_use]
 pub fn is_ready(object: &Value) -> bool {
     holds(object, "Ready", true)
 }
 
 /// A condition of an object, `Null` if it is missing.
-#[must_use]
 pub fn condition<'o>(object: &'o Value, kind: &str) -> &'o Value {
     let conditions = object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     conditions.iter().find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
 }
 
 /// Whether a condition is up to date and has the desired status.
-#[must_use]
 pub fn holds(object: &Value, kind: &str, desired: bool) -> bool {
     let status = if desired { "True" } else { "False" };
     object["status"]["observedGeneration"] == object["metadata"]["generation"]

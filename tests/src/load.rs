@@ -36,7 +36,6 @@ impl LoadProgress {
     }
 
     /// Sorted latencies of all messages acknowledged since the last call.
-    #[must_use]
     pub fn latencies(&self) -> Vec<Duration> {
         let mut times = std::mem::take(&mut *self.latencies.lock().unwrap_or_else(PoisonError::into_inner));
         times.sort_unstable();

@@ -39,13 +39,11 @@ pub struct NetnsCluster {
 
 impl NetnsCluster {
     /// Starts peers with 16 slots and three replicas. Returns `None` if this user cannot create namespaces.
-    #[must_use]
     pub fn up(count: u16) -> Option<Self> {
         Self::start_all(count, false, false)
     }
 
     /// Like [`Self::up`], in a network with IPv6 only. The peers listen on all addresses, as in pods.
-    #[must_use]
     pub fn up_with_ipv6(count: u16) -> Option<Self> {
         Self::start_all(count, true, false)
     }
@@ -88,13 +86,11 @@ impl NetnsCluster {
         Some(cluster)
     }
 
-    #[must_use]
     pub fn vertices(&self) -> std::ops::Range<u16> {
         0..u16::try_from(self.peers.len()).unwrap_or_default()
     }
 
     /// Client URL of a peer.
-    #[must_use]
     pub fn endpoint(&self, vertex: u16) -> String {
         format!("http://{}", self.socket(vertex, PORTS[0]))
     }
@@ -161,7 +157,6 @@ impl NetnsCluster {
     }
 
     /// Reads all events of a subscription until the peer ends it.
-    #[must_use]
     pub fn subscribe(&self, vertex: u16, topic: &str) -> String {
         let url = format!("{}/v1/topics/{topic}/messages?from=earliest", self.endpoint(vertex));
         let request = self.client.get(url).header("accept", "text/event-stream").timeout(seconds(90));
@@ -179,7 +174,6 @@ impl NetnsCluster {
     }
 
     /// The leader and the replicas of a topic's only partition, according to one peer.
-    #[must_use]
     pub fn leader(&self, seen_by: u16, topic: &str) -> (u16, Vec<u16>) {
         let vertex = |label: &Value| u16::from_str_radix(label.as_str()?, 2).ok();
         eventually(&format!("a leader of {topic}"), seconds(30), || {

@@ -14,7 +14,6 @@ pub struct BridgedNetwork {
 
 impl BridgedNetwork {
     /// Creates a network without members. Returns `None` if this user cannot create namespaces.
-    #[must_use]
     pub fn create() -> Option<Self> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let network = Self { number: NEXT.fetch_add(1, Ordering::Relaxed), connected: Vec::new() };
@@ -26,19 +25,16 @@ impl BridgedNetwork {
     }
 
     /// Part of all names, unique on this machine.
-    #[must_use]
     pub fn tag(&self) -> String {
         format!("{:x}-{}", std::process::id(), self.number)
     }
 
     /// The namespace of the bridge.
-    #[must_use]
     pub fn bridge(&self) -> String {
         format!("hcube-{}-bridge", self.tag())
     }
 
     /// The namespace of a member.
-    #[must_use]
     pub fn namespace(&self, member: u16) -> String {
         format!("hcube-{}-{member}", self.tag())
     }

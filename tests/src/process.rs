@@ -14,20 +14,17 @@ pub struct PeerPid {
 
 impl PeerPid {
     /// Parses an entry of `peers` in the state file. Returns `None` for a stopped peer.
-    #[must_use]
     pub fn of_state(entry: &Value) -> Option<Self> {
         let number = |name: &str| entry[name].as_u64();
         Some(Self { pid: u32::try_from(number("pid")?).ok()?, start_ticks: number("start_ticks")? })
     }
 
     /// Whether the process still runs. Zombies do not count.
-    #[must_use]
     pub fn runs(&self) -> bool {
         stat(self.pid).is_some_and(|(has_ended, ticks)| !has_ended && ticks == self.start_ticks)
     }
 
     /// Sends a signal. Returns false if the process has ended.
-    #[must_use]
     pub fn signal(&self, signal: Signal) -> bool {
         let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) else { return false };
         // Open the descriptor before checking the start time: from then on the process id cannot be reused.

@@ -13,7 +13,6 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Path of the program, from `HCUBE_BIN`, which `tests/run` sets.
-#[must_use]
 pub fn hcube() -> PathBuf {
     let how = "set HCUBE_BIN to the program, as `tests/run --stage processes` does: \
                cargo build --release --bin hcube && export HCUBE_BIN=$PWD/target/release/hcube";
@@ -23,7 +22,6 @@ pub fn hcube() -> PathBuf {
 }
 
 /// A command without the `HCUBE_*` variables of the environment.
-#[must_use]
 pub fn command<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
     let mut command = Command::new(hcube());
     command.args(arguments).stdin(Stdio::null());
@@ -37,7 +35,6 @@ pub fn command<S: AsRef<OsStr>>(arguments: &[S]) -> Command {
 }
 
 /// A command with the endpoints of these peers.
-#[must_use]
 pub fn with_peers(endpoints: &[String], arguments: &[&str]) -> Command {
     let mut command = command(arguments);
     command.env("HCUBE_ENDPOINT", endpoints.join(","));
@@ -58,7 +55,6 @@ pub struct CommandOutput {
 impl CommandOutput {
     /// Asserts the exit code.
     #[track_caller]
-    #[must_use]
     pub fn expect_code(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "exit code of {self}");
         self
@@ -66,14 +62,12 @@ impl CommandOutput {
 
     /// Asserts exit code 0 and returns stdout.
     #[track_caller]
-    #[must_use]
     pub fn ok(self) -> String {
         self.expect_code(0).stdout
     }
 
     /// Asserts exit code 0 and parses stdout as one JSON document.
     #[track_caller]
-    #[must_use]
     pub fn json(self) -> Value {
         let line = self.line.clone();
         let text = self.ok();
@@ -82,7 +76,6 @@ impl CommandOutput {
 
     /// Asserts exit code 0 and parses each line of stdout as JSON.
     #[track_caller]
-    #[must_use]
     pub fn json_lines(self) -> Vec<Value> {
         let line = self.line.clone();
         parse_lines(&line, &self.ok())
@@ -90,7 +83,6 @@ impl CommandOutput {
 }
 
 #[track_caller]
-#[must_use]
 pub fn parse_lines(from: &str, text: &str) -> Vec<Value> {
     let parse = |line: &str| {
         serde_json::from_str(line).unwrap_or_else(|error| panic!("{from} printed no JSON ({error}): {line}"))
@@ -115,7 +107,6 @@ pub struct RunningCommand {
 }
 
 impl RunningCommand {
-    #[must_use]
     pub fn start(mut command: Command) -> Self {
         let line = format!("{command:?}");
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -125,19 +116,16 @@ impl RunningCommand {
         Self { line, child, stdout, stderr }
     }
 
-    #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    #[must_use]
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
     /// Waits for the end of the command. Kills it and panics on timeout.
     #[track_caller]
-    #[must_use]
     pub fn finish(mut self, timeout: Duration) -> CommandOutput {
         let began = Instant::now();
         let status = loop {
@@ -154,7 +142,6 @@ impl RunningCommand {
     }
 
     /// Kills the command and returns its output so far.
-    #[must_use]
     pub fn kill(self) -> CommandOutput {
         self.end(None)
     }
@@ -188,7 +175,6 @@ fn collect(mut pipe: impl Read + Send + 'static) -> JoinHandle<Vec<u8>> {
 
 /// Runs a command to its end.
 #[track_caller]
-#[must_use]
 pub fn run(command: Command) -> CommandOutput {
     RunningCommand::start(command).finish(TIMEOUT)
 }

@@ -46,7 +46,6 @@ pub struct TimedAck {
 
 impl HttpPublisher {
     /// Registers a publisher, anonymous without a name.
-    #[must_use]
     pub fn register(endpoints: &[String], name: Option<&str>, topic: &str, partition: u16) -> Self {
         let client = http::client();
         let body = name.map_or_else(|| json!({}), |name| json!({ "name": name })).to_string();

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 /// Connects to a local port, with timeouts for reading and writing.
 #[track_caller]
-#[must_use]
 pub fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
     let stream = stream.unwrap_or_else(|error| panic!("port {port}: {error}"));
@@ -18,7 +17,6 @@ pub fn connect(port: u16) -> TcpStream {
 /// Sends bytes, closes the sending direction if `ends`, and returns everything received until the other side closes
 /// or resets the connection.
 #[track_caller]
-#[must_use]
 pub fn exchange(port: u16, bytes: &[u8], ends: bool) -> Vec<u8> {
     let mut stream = connect(port);
     // The other side may close the connection before it has read everything.
@@ -31,7 +29,6 @@ pub fn exchange(port: u16, bytes: &[u8], ends: bool) -> Vec<u8> {
 
 /// Reads until the other side closes the connection.
 #[track_caller]
-#[must_use]
 pub fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     let (mut received, mut buffer, began) = (Vec::new(), vec![0; 1 << 16], Instant::now());
     loop {
@@ -48,14 +45,12 @@ pub fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 /// Status of an HTTP/1.1 response, `None` for other bytes.
-#[must_use]
 pub fn status(response: &[u8]) -> Option<u16> {
     let line = String::from_utf8_lossy(response.split(|byte| *byte == b'\r').next()?).into_owned();
     line.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()
 }
 
 /// Deterministic pseudo-random bytes (xorshift64*, Vigna 2016).
-#[must_use]
 pub fn random_bytes(seed: u64, count: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut next = || {

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 /// The root of the workspace, looked up at run time: the binary may have been built in another clone.
-#[must_use]
 pub fn root() -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
     Path::new(&package).join("..")
@@ -11,7 +10,6 @@ pub fn root() -> PathBuf {
 
 /// The lines of each fenced `sh` block that follows `mark`, for each block: first those of the README, then those of the
 /// pages under `docs` by file name.
-#[must_use]
 pub fn blocks(mark: &str) -> Vec<Vec<String>> {
     let root = root();
     let docs = std::fs::read_dir(root.join("docs")).expect("there is a directory docs");
@@ -44,7 +42,6 @@ pub struct DocumentedCommand {
 }
 
 /// Splits the lines of blocks into commands.
-#[must_use]
 pub fn commands(lines: &[String]) -> Vec<DocumentedCommand> {
     let mut commands: Vec<DocumentedCommand> = Vec::new();
     for line in lines {

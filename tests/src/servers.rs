@@ -27,7 +27,6 @@ pub struct TestServers {
 impl TestServers {
     /// Boots `server1` to `serverN` with the addresses 10.0.0.1 to 10.0.0.N. The package is in the working directory of their
     /// commands. Returns `None` if this user cannot create namespaces.
-    #[must_use]
     pub fn boot(count: u8) -> Option<Self> {
         let network = BridgedNetwork::create()?;
         let dir = tempfile::Builder::new().prefix("hcube-servers-").tempdir().expect("a temporary directory");
@@ -45,7 +44,6 @@ impl TestServers {
     }
 
     /// Like [`Self::boot`], and installs the package.
-    #[must_use]
     pub fn with_hcube(count: u8) -> Option<Self> {
         let servers = Self::boot(count)?;
         for number in 1..=count {
@@ -136,13 +134,11 @@ impl TestServers {
     }
 
     /// Starts commands on a server.
-    #[must_use]
     pub fn start(&self, number: u8, script: &str) -> RunningCommand {
         RunningCommand::start(self.shell(number, script))
     }
 
     /// Runs commands on a server to their end.
-    #[must_use]
     pub fn run(&self, number: u8, script: &str) -> CommandOutput {
         self.start(number, script).finish(TIMEOUT)
     }
@@ -168,7 +164,6 @@ impl Drop for TestServers {
 }
 
 /// An address in the network of the servers.
-#[must_use]
 pub fn address(subnet: u8, number: u8) -> String {
     format!("10.0.{subnet}.{number}")
 }

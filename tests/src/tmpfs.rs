@@ -9,7 +9,6 @@ pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
     /// Creates a directory and mounts a tmpfs of this size on it. Returns `None` if this user may not mount.
-    #[must_use]
     pub fn mount(at: &Path, mebibytes: u32) -> Option<Self> {
         std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("{}: {error}", at.display()));
         let options = format!("size={mebibytes}m,mode=700");

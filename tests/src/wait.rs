@@ -18,7 +18,6 @@ pub fn eventually<T>(what: &str, timeout: Duration, mut attempt: impl FnMut() ->
     }
 }
 
-#[must_use]
 pub const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }

@@ -38,13 +38,11 @@ pub struct ConditionDraft {
 
 impl ConditionDraft {
     /// Creates a condition with the status `True` or `False`.
-    #[must_use]
     pub fn new(kind: &'static str, status: bool, reason: &str, message: impl Into<String>) -> Self {
         Self { kind, status: Some(status), reason: reason.to_owned(), message: message.into() }
     }
 
     /// Creates a condition with the status `Unknown`.
-    #[must_use]
     pub fn unknown(kind: &'static str, reason: &str, message: impl Into<String>) -> Self {
         Self { kind, status: None, reason: reason.to_owned(), message: message.into() }
     }
@@ -59,7 +57,6 @@ impl ConditionDraft {
 }
 
 /// Converts the drafts to conditions. A condition whose status has not changed keeps its transition time.
-#[must_use]
 pub fn merge(
     before: &[Condition],
     drafts: &[ConditionDraft],
@@ -83,7 +80,6 @@ pub fn merge(
 }
 
 /// Returns the status of a condition, or `None` if it is `Unknown` or missing.
-#[must_use]
 pub fn status(conditions: &[Condition], kind: &str) -> Option<bool> {
     let condition = conditions.iter().find(|condition| condition.type_ == kind)?;
     match condition.status.as_str() {

@@ -125,7 +125,6 @@ pub struct ServiceAccountSubject {
 impl GrantSubject {
     /// Returns the identity as peers write it: `namespace/name`, `namespace/*` or `https://issuer#subject`. Returns
     /// `None` if the subject is invalid.
-    #[must_use]
     pub fn identity(&self) -> Option<String> {
         match (&self.service_account, &self.issuer, &self.subject) {
             (Some(account), None, None) => {

@@ -10,7 +10,6 @@ use crate::{Hypercube, HypercubeGrant, HypercubeTopic};
 const HEADER: &str = "# Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.\n";
 
 /// Returns name and content of each file.
-#[must_use]
 pub fn files() -> Vec<(&'static str, String)> {
     let crds = [
         ("hypercubes.yaml", Hypercube::crd()),
@@ -24,7 +23,6 @@ pub fn files() -> Vec<(&'static str, String)> {
 ///
 /// # Panics
 /// The value cannot be serialized, for example because a map has keys that are not strings.
-#[must_use]
 pub fn to_yaml(value: &impl Serialize) -> String {
     // Block scalars would wrap long descriptions, so that a small change moves words between many lines.
     let options = ser_options! { prefer_block_scalars: false, compact_list_indent: false };

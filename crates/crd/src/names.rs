@@ -61,62 +61,52 @@ pub struct ObjectNames {
 
 impl ObjectNames {
     /// Name of the StatefulSet.
-    #[must_use]
     pub fn stateful_set(&self) -> &str {
         &self.name
     }
 
     /// Name of the Service for clients.
-    #[must_use]
     pub fn client_service(&self) -> &str {
         &self.name
     }
 
     /// Name of the headless Service, which gives each peer a DNS name.
-    #[must_use]
     pub fn peer_service(&self) -> String {
         format!("{}-peers", self.name)
     }
 
     /// Name of the Secret with administration token, peer secret and certificate authority.
-    #[must_use]
     pub fn secret(&self) -> String {
         format!("{}-secrets", self.name)
     }
 
     /// Name of the ConfigMap with certificate authority and settings for clients. Each allowed namespace has one. The
     /// name contains the namespace of the Hypercube, so that Hypercubes of the same name do not conflict.
-    #[must_use]
     pub fn client_config(&self) -> String {
         format!("hcube-{}.{}", self.name, self.namespace)
     }
 
     /// Audience of the tokens for this Hypercube, and the host name that clients use.
-    #[must_use]
     pub fn audience(&self) -> String {
         format!("{}.{}.svc", self.client_service(), self.namespace)
     }
 
     /// URL for clients in the Kubernetes cluster.
-    #[must_use]
     pub fn client_url(&self) -> String {
         format!("https://{}:{CLIENT_PORT}", self.audience())
     }
 
     /// Name of a pod.
-    #[must_use]
     pub fn pod(&self, ordinal: u16) -> String {
         format!("{}-{ordinal}", self.name)
     }
 
     /// Name of a pod's volume claim.
-    #[must_use]
     pub fn claim(&self, ordinal: u16) -> String {
         format!("data-{}-{ordinal}", self.name)
     }
 
     /// Returns the ordinal of a pod or volume claim, or `None` if it belongs to another StatefulSet.
-    #[must_use]
     pub fn ordinal(&self, object: &str) -> Option<u16> {
         let object =
             object.strip_prefix("data-").filter(|rest| rest.starts_with(&self.name)).unwrap_or(object);
@@ -125,25 +115,21 @@ impl ObjectNames {
     }
 
     /// Fully qualified DNS name of a pod.
-    #[must_use]
     pub fn host(&self, ordinal: u16) -> String {
         format!("{}.{}.{}.svc.{}", self.pod(ordinal), self.peer_service(), self.namespace, self.domain)
     }
 
     /// Address of a pod for other peers.
-    #[must_use]
     pub fn peer_address(&self, ordinal: u16) -> String {
         format!("{}:{PEER_PORT}", self.host(ordinal))
     }
 
     /// Address of a pod for clients.
-    #[must_use]
     pub fn client_address(&self, ordinal: u16) -> String {
         format!("{}:{CLIENT_PORT}", self.host(ordinal))
     }
 
     /// Host names of the Service for clients.
-    #[must_use]
     pub fn client_hosts(&self) -> Vec<String> {
         let (service, namespace) = (self.client_service(), &self.namespace);
         vec![
@@ -155,7 +141,6 @@ impl ObjectNames {
     }
 
     /// Labels that select the pods. They must never change, because the selector of a StatefulSet is immutable.
-    #[must_use]
     pub fn selector(&self) -> BTreeMap<String, String> {
         [("app.kubernetes.io/name", "hcube"), (INSTANCE_LABEL, &self.name), (MANAGED_BY_LABEL, FIELD_MANAGER)]
             .into_iter()
@@ -164,7 +149,6 @@ impl ObjectNames {
     }
 
     /// Labels of each object.
-    #[must_use]
     pub fn labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.selector();
         labels.insert("app.kubernetes.io/component".into(), "peer".into());
@@ -173,7 +157,6 @@ impl ObjectNames {
     }
 
     /// The selector in the format of the scale subresource.
-    #[must_use]
     pub fn selector_text(&self) -> String {
         let pairs = self.selector().into_iter().map(|(key, value)| format!("{key}={value}"));
         pairs.collect::<Vec<_>>().join(",")

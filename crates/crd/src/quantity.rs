@@ -36,7 +36,6 @@ const UNIT: i128 = 1_000_000_000;
 
 impl Amount {
     /// Returns the value in nanos (10⁻⁹), or `None` if the text is not a valid quantity or too large.
-    #[must_use]
     pub fn nanos(&self) -> Option<i128> {
         let text = self.0.trim();
         let (digits, times, over) = match SUFFIXES.iter().find(|(suffix, ..)| text.ends_with(suffix)) {
@@ -59,14 +58,12 @@ impl Amount {
     }
 
     /// Returns the value in whole units, rounded up. For storage, the unit is a byte.
-    #[must_use]
     pub fn units(&self) -> Option<u64> {
         let nanos = self.nanos()?;
         u64::try_from((nanos + UNIT - 1) / UNIT).ok()
     }
 
     /// Compares two values. Returns `None` if one of them is not a valid quantity.
-    #[must_use]
     pub fn compare(&self, other: &Self) -> Option<Ordering> {
         Some(self.nanos()?.cmp(&other.nanos()?))
     }

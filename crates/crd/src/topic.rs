@@ -172,7 +172,6 @@ pub struct HypercubeRef {
 
 impl HypercubeRef {
     /// Whether a reference in an object of `namespace` refers to a Hypercube.
-    #[must_use]
     pub fn refers_to(&self, namespace: Option<&str>, names: &ObjectNames) -> bool {
         self.name == names.name && self.namespace.as_deref().or(namespace) == Some(names.namespace.as_str())
     }

@@ -1,8 +1,9 @@
 //! Prevents repeated Events: remembers the problems and decisions that were published for each resource.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Minimum time between two Events for a recurring problem.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
@@ -28,7 +29,7 @@ impl EventDedup {
         reasons: BTreeSet<String>,
         now: Instant,
     ) -> BTreeSet<String> {
-        let mut all = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.problems.lock();
         let mut published = all.remove(uid).unwrap_or_default();
         published.retain(|reason, problem| {
             problem.is_active = reasons.contains(reason);
@@ -46,13 +47,13 @@ impl EventDedup {
 
     /// Removes and returns the decisions of the previous reconcile.
     pub(super) fn take_decisions(&self, uid: &str) -> BTreeSet<String> {
-        let mut all = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.decisions.lock();
         all.remove(uid).unwrap_or_default()
     }
 
     pub(super) fn store_decisions(&self, uid: &str, decisions: BTreeSet<String>) {
         if !decisions.is_empty() {
-            let mut all = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.decisions.lock();
             all.insert(uid.to_owned(), decisions);
         }
     }

@@ -1,8 +1,9 @@
 //! Delays retries of actions that Kubernetes rejects, such as the expansion of a volume that cannot grow.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::names::ObjectNames;
 use crate::plan::{Notice, PlanAction};
@@ -25,13 +26,13 @@ pub(super) struct RejectedAction {
 impl ActionBackoff {
     /// Removes and returns the rejected actions of the previous reconcile.
     pub(super) fn take(&self, names: &ObjectNames) -> Vec<RejectedAction> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.remove(&key(names)).unwrap_or_default()
     }
 
     pub(super) fn store(&self, names: &ObjectNames, rejected: Vec<RejectedAction>) {
         if !rejected.is_empty() {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(key(names), rejected);
+            self.0.lock().insert(key(names), rejected);
         }
     }
 }

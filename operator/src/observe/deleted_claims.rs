@@ -4,7 +4,8 @@
 //! lose it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::state::ObservedClaim;
 
@@ -18,7 +19,7 @@ pub struct DeletedClaims(Mutex<HashMap<(String, u16), (ObservedClaim, i64)>>);
 impl DeletedClaims {
     /// Adds the claims that have just disappeared, as terminating ones. `now` is in seconds since 1970.
     pub(super) fn complete(&self, hypercube: &str, claims: &mut BTreeMap<u16, ObservedClaim>, now: i64) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|_, (_, seen)| now - *seen <= DELETION_SECONDS);
         for (&ordinal, claim) in
             claims.iter().filter(|(_, claim)| claim.is_minikube && claim.retired.is_some())

@@ -4,13 +4,13 @@
 //! older ones are ignored.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Mutex, PoisonError};
 
 use hcube_crd::Hypercube;
 use hcube_crd::conditions::STALLED;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 
 use super::state::{ObservedState, ObservedStatefulSet};
 use crate::plan::POD_CREATION_FAILED;
@@ -33,7 +33,7 @@ struct Missing {
 impl MissingPods {
     /// Updates the missing pods. Returns since when the first one has been missing. `now` applies to new ones.
     fn update(&self, set: &ObservedStatefulSet, missing: BTreeSet<u16>, now: i64) -> Option<i64> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let revision = set.revision.clone().unwrap_or_default();
         let before = all.remove(&set.uid).filter(|before| before.revision == revision).unwrap_or_default();
         let since = |ordinal| (ordinal, before.since.get(&ordinal).copied().unwrap_or(now));

@@ -1,8 +1,9 @@
 //! The ownership state of each Hypercube. Pure: the caller reads the status and writes the claims.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// How long a claim must stay unchallenged. The other operator may be electing a leader, which takes up to the duration
 /// of its Lease.
@@ -78,13 +79,13 @@ impl OwnershipTracker {
         owner: Option<&str>,
         now: Instant,
     ) -> OwnershipDecision {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.entry(uid.to_owned()).or_default().decide(own, owner, now)
     }
 
     /// Resets the state of a Hypercube after its other operator has stopped.
     pub fn forget(&self, uid: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(uid);
+        self.0.lock().remove(uid);
     }
 
     /// Records a claim that was written to the status. A contested claim needs no delay, because the other operator is
@@ -92,7 +93,7 @@ impl OwnershipTracker {
     pub(super) fn claimed(&self, uid: &str, is_contested: bool, now: Instant) {
         let claimed_at = (!is_contested).then_some(now);
         let ownership = Ownership { managed: is_contested, claimed_at, backed_off_at: None };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(uid.to_owned(), ownership);
+        self.0.lock().insert(uid.to_owned(), ownership);
     }
 }
 

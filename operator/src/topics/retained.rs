@@ -1,7 +1,8 @@
 //! Topics whose deletion policy kept them after their HypercubeTopic was deleted.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Holds the topic ids. These topics are not orphans.
 #[derive(Debug, Default)]
@@ -9,10 +10,10 @@ pub struct RetainedTopics(Mutex<BTreeSet<String>>);
 
 impl RetainedTopics {
     pub(super) fn insert(&self, id: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        self.0.lock().insert(id);
     }
 
     pub(super) fn contains(&self, id: &str) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(id)
+        self.0.lock().contains(id)
     }
 }

@@ -20,7 +20,6 @@ use crate::systems::local::LocalLauncher;
 const TMPFS: i64 = 0x0102_1994;
 
 /// The systems that need no client of another vendor.
-#[must_use]
 pub fn ours(options: &Options) -> Vec<Box<dyn Contender>> {
     let launcher = LocalLauncher { program: options.hcube.clone(), tls: false };
     let with_tls = LocalLauncher { tls: true, ..launcher.clone() };

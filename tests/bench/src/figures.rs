@@ -120,7 +120,6 @@ pub struct Spread {
 
 impl Spread {
     /// `None` if there are no values.
-    #[must_use]
     pub fn of(figures: &[f64]) -> Option<Self> {
         let mut sorted = figures.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -155,7 +154,6 @@ impl Results {
     }
 
     /// A value of this run, `None` if it was not measured.
-    #[must_use]
     pub fn spread(&self, system: &str, metric: &str) -> Option<Spread> {
         Spread::of(self.figures.get(system)?.get(metric)?)
     }

@@ -15,7 +15,6 @@ const SYNC: &str = "nats-sync";
 const NATS: &str = "nats-default";
 const KAFKA: &str = "kafka-default";
 
-#[must_use]
 pub fn of(metric: &str) -> Vec<Goal> {
     use Goal::{Absolute, Ratio};
     let three = |sync, nats, kafka| vec![Ratio(SYNC, sync), Ratio(NATS, nats), Ratio(KAFKA, kafka)];
@@ -58,7 +57,6 @@ pub struct GoalResult {
     pub met: Option<bool>,
 }
 
-#[must_use]
 pub fn judge(results: &Results) -> Vec<GoalResult> {
     let mut results_of_goals = Vec::new();
     for metric in METRICS {

@@ -29,12 +29,10 @@ impl Acknowledged {
     }
 
     /// Messages per second.
-    #[must_use]
     pub fn rate(&self) -> f64 {
         self.count as f64 / self.seconds
     }
 
-    #[must_use]
     pub fn quantile_ms(&self, share: f64) -> f64 {
         self.latencies.value_at_quantile(share) as f64 / 1e6
     }

@@ -59,14 +59,12 @@ pub struct Options {
 
 impl Options {
     /// Durations and sizes of the workloads.
-    #[must_use]
     pub fn scale(&self) -> WorkloadScale {
         let scale = if self.quick { WorkloadScale::QUICK } else { WorkloadScale::FULL };
         WorkloadScale { rounds: self.rounds.unwrap_or(scale.rounds), ..scale }
     }
 
     /// The selected workloads in order.
-    #[must_use]
     pub fn chosen(&self) -> Vec<Workload> {
         let mut chosen = self.workloads.clone();
         if chosen.is_empty() {

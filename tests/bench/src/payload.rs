@@ -19,20 +19,17 @@ pub struct Payloads {
 
 impl Payloads {
     /// Payloads have at least 8 bytes.
-    #[must_use]
     pub fn new(bytes: usize) -> Self {
         let mut arena = vec![0; ARENA_BYTES];
         rand::rng().fill(&mut arena[..]);
         Self { arena: arena.into(), bytes: bytes.max(HEAD_BYTES) }
     }
 
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns a slice of the shared buffer.
-    #[must_use]
     pub fn get(&self, number: u64) -> Bytes {
         let places = (ARENA_BYTES - self.bytes) / self.bytes;
         let at = (number % places as u64) as usize * self.bytes;
@@ -40,7 +37,6 @@ impl Payloads {
     }
 
     /// A copy with `head` as its first eight bytes.
-    #[must_use]
     pub fn with_head(&self, head: u64) -> Bytes {
         let mut payload = BytesMut::with_capacity(self.bytes);
         payload.extend_from_slice(&head.to_le_bytes());
@@ -49,14 +45,12 @@ impl Payloads {
     }
 
     /// Sum of the headers of the payloads `0..count`.
-    #[must_use]
     pub fn sum_of_heads(&self, count: u64) -> u64 {
         (0..count).fold(0, |sum, number| sum.wrapping_add(head(&self.get(number))))
     }
 }
 
 /// The first eight bytes as a number.
-#[must_use]
 pub fn head(payload: &[u8]) -> u64 {
     payload.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }

@@ -46,7 +46,6 @@ impl WrittenReport {
 
 impl ComparisonReport {
     /// Evaluates the goals.
-    #[must_use]
     pub fn new(
         commit: &str,
         machine: Vec<(String, String)>,
@@ -70,7 +69,6 @@ impl ComparisonReport {
     }
 
     /// The report as Markdown tables.
-    #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
         let rounds =
@@ -222,7 +220,6 @@ fn cell(spread: Option<Spread>) -> String {
 }
 
 /// Three significant digits with thousands separators.
-#[must_use]
 pub fn number(figure: f64) -> String {
     if figure.abs() >= 1000.0 {
         let digits = format!("{figure:.0}");

@@ -111,7 +111,6 @@ impl WorkloadScale {
         busy_s: 3.0,
     };
 
-    #[must_use]
     pub fn span(&self) -> Span {
         Span { warm: Duration::from_secs_f64(self.warm_s), measure: Duration::from_secs_f64(self.measure_s) }
     }

@@ -77,7 +77,6 @@ impl ServerProcess {
         Ok(())
     }
 
-    #[must_use]
     pub fn has_ended(&self) -> bool {
         if let Some(child) = &self.child {
             let mut child = child.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -117,7 +116,6 @@ impl Servers {
     }
 
     /// CPU time of their JIT compilers so far, in seconds.
-    #[must_use]
     pub fn compiler_seconds(&self) -> f64 {
         self.0.iter().map(ServerProcess::compiler_seconds).sum()
     }
@@ -145,7 +143,6 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
-#[must_use]
 pub fn is_free(port: u16) -> bool {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }

@@ -14,7 +14,6 @@ const SHOWN_LINES: usize = 40;
 
 impl LocalCluster {
     /// The process of each vertex, `None` for stopped peers.
-    #[must_use]
     pub fn processes(&self) -> Vec<Option<PeerPid>> {
         let text = fs::read(self.dir().join("state.json")).unwrap_or_default();
         let state: Value = serde_json::from_slice(&text).unwrap_or_default();
@@ -24,18 +23,15 @@ impl LocalCluster {
             .unwrap_or_default()
     }
 
-    #[must_use]
     pub fn admin_token(&self) -> String {
         let token = fs::read_to_string(self.dir().join("token"));
         token.unwrap_or_else(|error| panic!("no admin token: {error}")).trim().to_owned()
     }
 
-    #[must_use]
     pub fn data_dir(&self, vertex: u16) -> PathBuf {
         self.dir().join(format!("peer-{}", self.label(vertex)))
     }
 
-    #[must_use]
     pub fn log(&self, vertex: u16) -> String {
         let path = self.dir().join(format!("peer-{}.log", self.label(vertex)));
         String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()

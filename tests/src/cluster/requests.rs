@@ -18,19 +18,16 @@ impl LocalCluster {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn send(&self, request: RequestBuilder) -> HttpResponse {
         HttpResponse::of(&self.client, request).unwrap_or_else(|error| panic!("no response: {error}"))
     }
 
     #[track_caller]
-    #[must_use]
     pub fn get(&self, vertex: u16, path: &str) -> HttpResponse {
         self.send(self.request(Method::GET, vertex, path))
     }
 
     #[track_caller]
-    #[must_use]
     pub fn send_json(&self, method: Method, vertex: u16, path: &str, body: &Value) -> HttpResponse {
         let request = self.request(method, vertex, path).header("content-type", "application/json");
         self.send(request.body(body.to_string()))
@@ -38,7 +35,6 @@ impl LocalCluster {
 
     /// Publishes one message, or several as `application/x-ndjson`.
     #[track_caller]
-    #[must_use]
     pub fn post(
         &self,
         vertex: u16,
@@ -62,7 +58,6 @@ impl LocalCluster {
 
     /// The description of a topic by one peer.
     #[track_caller]
-    #[must_use]
     pub fn describe(&self, vertex: u16, topic: &str) -> Value {
         eventually(&format!("a description of {topic}"), seconds(30), || {
             let request = self.request(Method::GET, vertex, &format!("/v1/topics/{topic}"));
@@ -75,7 +70,6 @@ impl LocalCluster {
 
     /// Waits until a partition has a leader and returns its vertex.
     #[track_caller]
-    #[must_use]
     pub fn leader(&self, topic: &str, partition: u16) -> u16 {
         eventually(&format!("a leader of {topic}/{partition}"), seconds(30), || {
             let leader = &self.describe(0, topic)["partitions"][usize::from(partition)]["leader"];
@@ -84,7 +78,6 @@ impl LocalCluster {
     }
 
     /// The leader of a partition according to one peer, `None` while that peer knows no leader.
-    #[must_use]
     pub fn leader_seen_by(&self, vertex: u16, topic: &str, partition: u16) -> Option<u16> {
         let request =
             self.request(Method::GET, vertex, &format!("/v1/cluster/route/{topic}?partition={partition}"));
@@ -95,14 +88,12 @@ impl LocalCluster {
 
     /// The vertices with replicas of a partition.
     #[track_caller]
-    #[must_use]
     pub fn replicas(&self, topic: &str, partition: u16) -> Vec<u16> {
         self.replicas_seen_by(0, topic, partition)
     }
 
     /// The vertices with replicas of a partition, according to one peer.
     #[track_caller]
-    #[must_use]
     pub fn replicas_seen_by(&self, vertex: u16, topic: &str, partition: u16) -> Vec<u16> {
         let described = self.describe(vertex, topic);
         let replicas = described["partitions"][usize::from(partition)]["replicas"].as_array().cloned();
@@ -116,7 +107,6 @@ impl LocalCluster {
 
     /// All messages of a partition as unmodified NDJSON, read through one peer, optionally from a given replica.
     #[track_caller]
-    #[must_use]
     pub fn read_raw(&self, vertex: u16, topic: &str, partition: u16, replica: Option<u16>) -> Vec<u8> {
         let label = replica.map(|replica| self.label(replica));
         let read = reading::raw(&self.client, &self.endpoint(vertex), topic, partition, label.as_deref());
@@ -125,7 +115,6 @@ impl LocalCluster {
 
     /// All messages of a topic, read through one peer.
     #[track_caller]
-    #[must_use]
     pub fn read(&self, vertex: u16, topic: &str, partitions: u16) -> Reading {
         let read = reading::whole(&self.client, &self.endpoint(vertex), topic, partitions);
         read.unwrap_or_else(|error| panic!("{error}"))

@@ -20,7 +20,6 @@ pub struct Secrets {
 impl Hypercube<'_> {
     /// Reads the Secret.
     #[track_caller]
-    #[must_use]
     pub fn secrets(&self) -> Secrets {
         let name = format!("{}-secrets", self.name);
         let of = |key: &str| {
@@ -32,7 +31,6 @@ impl Hypercube<'_> {
 
     /// Sends a GET request to a peer's administration port, and repeats it until there is a response.
     #[track_caller]
-    #[must_use]
     pub fn admin_get(&self, vertex: u16, path: &str, token: &str) -> HttpResponse {
         let url = format!("https://127.0.0.1:{}{path}", self.port(vertex, PORT));
         eventually(&format!("a response of vertex {vertex} to {path}"), seconds(30), || {
@@ -55,7 +53,6 @@ impl Hypercube<'_> {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn metrics(&self, vertex: u16) -> String {
         let url = format!("{}/metrics", self.endpoints[usize::from(vertex)]);
         eventually(&format!("metrics of vertex {vertex}"), seconds(30), || {
@@ -68,14 +65,12 @@ impl Hypercube<'_> {
 
     /// Status of an administrative request with this token.
     #[track_caller]
-    #[must_use]
     pub fn admin_status(&self, vertex: u16, token: &str) -> u16 {
         self.admin_get(vertex, "/v1/members", token).status
     }
 
     /// Incarnation and membership of a peer.
     #[track_caller]
-    #[must_use]
     pub fn identity(&self, vertex: u16) -> Value {
         self.admin_get(vertex, "/v1/identity", &self.secrets().token).expect(200).json()
     }

@@ -56,13 +56,11 @@ pub fn read(path: &str) -> Result<Option<String>, String> {
 }
 
 /// An object, `None` if it does not exist or the API server does not respond.
-#[must_use]
 pub fn object(path: &str) -> Option<Value> {
     serde_json::from_str(&read(path).ok()??).ok()
 }
 
 /// The objects of a list with these labels.
-#[must_use]
 pub fn list(path: &str, labels: &str) -> Option<Vec<Value>> {
     let list = object(&format!("{path}?labelSelector={}", labels.replace('=', "%3D").replace(',', "%2C")))?;
     list["items"].as_array().cloned()
@@ -70,7 +68,6 @@ pub fn list(path: &str, labels: &str) -> Option<Vec<Value>> {
 
 /// Where the API server has the objects of a kind, in a namespace or in the whole cluster.
 #[track_caller]
-#[must_use]
 pub fn path(namespace: Option<&str>, kind: &str) -> String {
     let (group, kinds) = match kind {
         "configmap" => ("api/v1", "configmaps"),

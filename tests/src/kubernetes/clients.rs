@@ -7,7 +7,6 @@ use crate::program::{self, CommandOutput};
 use crate::wait::{eventually, seconds};
 
 /// Fields of a pod that satisfy Pod Security *restricted*.
-#[must_use]
 pub fn restricted_pod(name: &str, containers: &[Value], volumes: &[Value]) -> Value {
     json!({
         "apiVersion": "v1",
@@ -28,7 +27,6 @@ pub fn restricted_pod(name: &str, containers: &[Value], volumes: &[Value]) -> Va
 }
 
 /// Fields of a container that satisfy Pod Security *restricted*.
-#[must_use]
 pub fn restricted_container(name: &str, image: &str, arguments: &[&str]) -> Value {
     json!({
         "name": name,
@@ -58,7 +56,6 @@ impl Namespace {
 
     /// Runs a pod to its end. Returns exit code and log of each container.
     #[track_caller]
-    #[must_use]
     pub fn run_pod(&self, pod: &Value) -> Vec<CommandOutput> {
         self.apply(std::slice::from_ref(pod));
         let name = pod["metadata"]["name"].as_str().expect("the pod has a name");
@@ -67,7 +64,6 @@ impl Namespace {
 
     /// Waits until a pod has ended. Returns exit code and log of each container.
     #[track_caller]
-    #[must_use]
     pub fn outputs_of_pod(&self, name: &str) -> Vec<CommandOutput> {
         let ended = self.wait_until("pod", name, "has ended", seconds(120), |pod| {
             ["Failed", "Succeeded"].iter().any(|phase| pod["status"]["phase"] == *phase)
@@ -94,7 +90,6 @@ impl Hypercube<'_> {
     /// A pod for any namespace. Each container runs `hcube` with one of the commands. It has the volume that
     /// `hcube k8s volume` prints, and no other settings.
     #[track_caller]
-    #[must_use]
     pub fn client_pod(&self, name: &str, commands: &[&[&str]]) -> Value {
         let arguments =
             ["--namespace", &self.namespace.name, "k8s", "volume", &self.name, "--output", "json"];
@@ -111,7 +106,6 @@ impl Hypercube<'_> {
 
     /// Runs `hcube` with the rights of the ServiceAccount `default` of a namespace.
     #[track_caller]
-    #[must_use]
     pub fn hcube_as(&self, namespace: &Namespace, arguments: &[&str]) -> CommandOutput {
         let account = format!("{}/default", namespace.name);
         self.hcube_port_forwarded(&[&["--service-account", &account], arguments].concat())

@@ -13,7 +13,6 @@ pub fn record(scenario: &str, what: &str, figure: &str) {
     let _ = file.and_then(|mut file| writeln!(file, "{scenario}\t{what}\t{figure}"));
 }
 
-#[must_use]
 pub fn seconds(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }

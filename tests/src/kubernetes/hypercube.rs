@@ -38,7 +38,6 @@ pub struct Hypercube<'n> {
 impl<'n> Hypercube<'n> {
     /// Opens ports to the peers of a Hypercube that is created elsewhere.
     #[track_caller]
-    #[must_use]
     pub fn connect(namespace: &'n Namespace, name: &str, peers: u16) -> Self {
         let name_of = |vertex: u16| format!("reach-{name}-{vertex}");
         let service = |vertex: u16| service(&name_of(vertex), &format!("{name}-{vertex}"), 8000);
@@ -69,7 +68,6 @@ impl<'n> Hypercube<'n> {
 
     /// Applies a Hypercube and waits until it is settled.
     #[track_caller]
-    #[must_use]
     pub fn apply(namespace: &'n Namespace, name: &str, spec: &Value, peers: u16) -> Self {
         let hypercube = Self::connect(namespace, name, peers);
         namespace.apply(&[resource(name, spec)]);
@@ -79,7 +77,6 @@ impl<'n> Hypercube<'n> {
 
     /// The node of the cluster on which a peer runs.
     #[track_caller]
-    #[must_use]
     pub fn machine(&self, vertex: u16) -> String {
         let pod = self.namespace.get("pod", &self.pod(vertex)).expect("the peer has a pod");
         pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()
@@ -87,7 +84,6 @@ impl<'n> Hypercube<'n> {
 
     /// A local port that leads to another port of a peer: 8100 for peer links, 8200 for administration.
     #[track_caller]
-    #[must_use]
     pub fn port(&self, vertex: u16, port: u16) -> u16 {
         let mut further = self.further.borrow_mut();
         let name = format!("reach-{}-{vertex}-{port}", self.name);
@@ -99,7 +95,6 @@ impl<'n> Hypercube<'n> {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn get(&self) -> Value {
         let found = self.namespace.get("hypercube", &self.name);
         found.unwrap_or_else(|| panic!("no Hypercube {}", self.name))
@@ -132,7 +127,6 @@ impl<'n> Hypercube<'n> {
     }
 
     /// Starts `kubectl wait` for the completion of the last change.
-    #[must_use]
     pub fn start_wait(&self) -> RunningCommand {
         let mut command = Command::new("kubectl");
         command.args(["--namespace", &self.namespace.name, "wait", &format!("hypercube/{}", self.name)]);
@@ -171,25 +165,21 @@ impl<'n> Hypercube<'n> {
     }
 
     #[track_caller]
-    #[must_use]
     pub fn patch(&self, spec: &Value) -> CommandOutput {
         let patch = json!({ "spec": spec }).to_string();
         self.namespace.kubectl(&["patch", "hypercube", &self.name, "--type=merge", "-p", &patch])
     }
 
-    #[must_use]
     pub fn pod(&self, vertex: u16) -> String {
         format!("{}-{vertex}", self.name)
     }
 
-    #[must_use]
     pub fn pods(&self) -> Vec<Value> {
         let selector = format!("app.kubernetes.io/name=hcube,app.kubernetes.io/instance={}", self.name);
         api::list(&api::path(Some(&self.namespace.name), "pod"), &selector).unwrap_or_default()
     }
 
     /// The uids of all pods that are ready and not being deleted.
-    #[must_use]
     pub fn ready_pods(&self) -> Vec<Value> {
         let is_ready = |pod: &Value| {
             let conditions = pod["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -200,7 +190,6 @@ impl<'n> Hypercube<'n> {
     }
 
     /// The uid of a peer's pod, `None` if there is no pod.
-    #[must_use]
     pub fn uid(&self, vertex: u16) -> Option<String> {
         let pod = self.namespace.get("pod", &self.pod(vertex))?;
         pod["metadata"]["uid"].as_str().map(str::to_owned)
@@ -221,7 +210,6 @@ impl<'n> Hypercube<'n> {
 
     /// The entry of a vertex in `status.members`.
     #[track_caller]
-    #[must_use]
     pub fn member(&self, vertex: u16) -> Value {
         let object = self.get();
         let members = object["status"]["members"].as_array().cloned().unwrap_or_default();
@@ -247,7 +235,6 @@ impl<'n> Hypercube<'n> {
 
     /// The description of a topic, `None` if the topic does not exist.
     #[track_caller]
-    #[must_use]
     pub fn topic(&self, topic: &str) -> Option<Value> {
         let described = eventually(&format!("a description of the topic {topic}"), seconds(60), || {
             self.endpoints.iter().find_map(|endpoint| {
@@ -262,7 +249,6 @@ impl<'n> Hypercube<'n> {
 
     /// Publishes `count` messages to partition 0.
     #[track_caller]
-    #[must_use]
     pub fn publish(&self, topic: &str, name: &str, count: u64) -> Vec<Acked> {
         let mut publisher = crate::HttpPublisher::register(&self.endpoints, None, topic, 0);
         let one = |number| {
@@ -311,20 +297,17 @@ impl<'n> Hypercube<'n> {
     }
 
     /// A token of the ServiceAccount `default` in the namespace of the Hypercube.
-    #[must_use]
     pub fn token(&self) -> &str {
         &self.token
     }
 
     /// Name of the ConfigMap for clients.
-    #[must_use]
     pub fn client_config(&self) -> String {
         format!("hcube-{}.{}", self.name, self.namespace.name)
     }
 
     /// The certificate authorities of the Hypercube, from the ConfigMap for clients.
     #[track_caller]
-    #[must_use]
     pub fn ca_certificates(&self) -> String {
         eventually("the certificate authorities", seconds(60), || {
             let config = self.namespace.get("configmap", &self.client_config())?;
@@ -334,7 +317,6 @@ impl<'n> Hypercube<'n> {
 
     /// A command `hcube ...` with the endpoints of all peers.
     #[track_caller]
-    #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let written = std::fs::write(self.client_dir.path().join("ca.crt"), self.ca_certificates());
         written.expect("a temporary directory takes a file");
@@ -345,13 +327,11 @@ impl<'n> Hypercube<'n> {
 
     /// Runs `hcube ...` with the endpoints of all peers.
     #[track_caller]
-    #[must_use]
     pub fn hcube(&self, arguments: &[&str]) -> CommandOutput {
         program::run(self.command(arguments))
     }
 
     /// A command `hcube --hypercube NAME ...`, which reaches the peers by port-forwarding through the Kubernetes API.
-    #[must_use]
     pub fn port_forward_command(&self, arguments: &[&str]) -> Command {
         let place = ["--namespace", &self.namespace.name, "--hypercube", &self.name];
         program::command(&[&place[..], arguments].concat())
@@ -359,7 +339,6 @@ impl<'n> Hypercube<'n> {
 
     /// Runs `hcube --hypercube NAME ...`, see [`Self::port_forward_command`].
     #[track_caller]
-    #[must_use]
     pub fn hcube_port_forwarded(&self, arguments: &[&str]) -> CommandOutput {
         program::run(self.port_forward_command(arguments))
     }
@@ -376,7 +355,6 @@ pub(super) fn forward(namespace: &Namespace, service: &str) -> TcpForward {
 
 /// The address of a worker node.
 #[track_caller]
-#[must_use]
 pub fn node_address() -> String {
     let list = api::list(&api::path(None, "node"), "!node-role.kubernetes.io/control-plane");
     let addresses = list.iter().flatten().find_map(|node| node["status"]["addresses"].as_array());

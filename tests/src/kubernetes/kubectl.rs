@@ -13,7 +13,6 @@ use crate::program::{CommandOutput, RunningCommand};
 const TIMEOUT: Duration = Duration::from_secs(660);
 
 #[track_caller]
-#[must_use]
 pub fn kubectl(arguments: &[&str]) -> CommandOutput {
     let how = "no cluster is named: run `tests/run --stage kubernetes`, or \
                tests/kind/up && eval \"$(tests/kind/env)\"";
@@ -24,7 +23,6 @@ pub fn kubectl(arguments: &[&str]) -> CommandOutput {
 }
 
 /// A temporary manifest for `kubectl apply -f`.
-#[must_use]
 pub fn file(objects: &[Value]) -> NamedTempFile {
     let mut file = tempfile::Builder::new().suffix(".json").tempfile().expect("a temporary file");
     let list = serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": objects });

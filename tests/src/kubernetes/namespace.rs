@@ -22,14 +22,12 @@ pub struct Namespace {
 impl Namespace {
     /// For a test that can run beside others.
     #[track_caller]
-    #[must_use]
     pub fn shared(scenario: &str) -> Self {
         Self::make(scenario)
     }
 
     /// For a test that disturbs nodes, the API server or the operator.
     #[track_caller]
-    #[must_use]
     pub fn exclusive(scenario: &str) -> Self {
         let group = std::env::var("NEXTEST_TEST_GROUP").unwrap_or_default();
         assert_eq!(group, "alone", "add this test to the group `alone` in .config/nextest.toml");
@@ -38,7 +36,6 @@ impl Namespace {
 
     /// Another namespace for the same test.
     #[track_caller]
-    #[must_use]
     pub fn sibling(&self, suffix: &str) -> Self {
         Self::make(&format!("{}-{suffix}", self.name))
     }
@@ -66,7 +63,6 @@ impl Namespace {
 
     /// Runs kubectl in this namespace.
     #[track_caller]
-    #[must_use]
     pub fn kubectl(&self, arguments: &[&str]) -> CommandOutput {
         let mut all = vec!["--namespace", self.name.as_str()];
         all.extend(arguments);
@@ -75,7 +71,6 @@ impl Namespace {
 
     /// Applies objects and returns kubectl's result.
     #[track_caller]
-    #[must_use]
     pub fn try_apply(&self, objects: &[Value]) -> CommandOutput {
         let manifest = file(objects);
         self.kubectl(&["apply", "-f", &manifest.path().to_string_lossy()])
@@ -89,13 +84,11 @@ impl Namespace {
     }
 
     /// An object, `None` if it does not exist or the API server does not respond.
-    #[must_use]
     pub fn get(&self, kind: &str, name: &str) -> Option<Value> {
         api::object(&format!("{}/{name}", api::path(Some(&self.name), kind)))
     }
 
     #[track_caller]
-    #[must_use]
     pub fn list(&self, kind: &str) -> Vec<Value> {
         let list = api::list(&api::path(Some(&self.name), kind), "");
         list.unwrap_or_else(|| panic!("no list of {kind} in {}", self.name))

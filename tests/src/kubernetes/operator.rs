@@ -12,7 +12,6 @@ pub const DEPLOYMENT: &str = "deployment/hcube-operator";
 pub const PODS: &str = "app.kubernetes.io/name=hcube-operator";
 
 /// Absolute path of a file of the repository.
-#[must_use]
 pub fn repository(path: &str) -> String {
     readme::root().join(path).to_string_lossy().into_owned()
 }
@@ -35,14 +34,12 @@ pub fn kill() {
 }
 
 /// Name of the active pod, which holds the Lease.
-#[must_use]
 pub fn leader() -> Option<String> {
     let lease = api::object(&format!("{}/hcube-operator", api::path(Some(NAMESPACE), "lease")))?;
     lease["spec"]["holderIdentity"].as_str().map(str::to_owned)
 }
 
 /// Recent log lines about a namespace.
-#[must_use]
 pub fn log(since: Duration, namespace: &str) -> CommandOutput {
     let since = format!("--since={}s", since.as_secs() + 5);
     let mut output =

@@ -32,7 +32,6 @@ pub struct PodPublisher<'h> {
 impl<'h> PodPublisher<'h> {
     /// Starts to publish to a topic with one partition, and waits for the first message.
     #[track_caller]
-    #[must_use]
     pub fn start(hypercube: &'h Hypercube<'h>, topic: &str) -> Self {
         let mut pod = hypercube.client_pod(NAME, &[&["publish", topic]]);
         // `stdinOnce` ends the input when kubectl disconnects.

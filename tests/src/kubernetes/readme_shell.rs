@@ -21,7 +21,6 @@ pub struct ReadmeShell {
 
 impl ReadmeShell {
     #[track_caller]
-    #[must_use]
     pub fn new(namespace: &Namespace) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         // Stands in for `cargo install`. The second name makes it a kubectl plugin.
@@ -36,14 +35,12 @@ impl ReadmeShell {
         reader
     }
 
-    #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.home.path().join("kubeconfig")
     }
 
     /// Runs one line.
     #[track_caller]
-    #[must_use]
     pub fn run(&self, line: &str) -> CommandOutput {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut bash = Command::new("bash");

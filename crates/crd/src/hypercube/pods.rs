@@ -63,7 +63,6 @@ pub enum SpreadPolicy {
 
 impl SpreadPolicy {
     /// The value of `whenUnsatisfiable` in a topology spread constraint.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ScheduleAnyway => "ScheduleAnyway",

@@ -55,7 +55,6 @@ pub enum ServiceType {
 
 impl ServiceType {
     /// The value of `spec.type` in a Service.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ClusterIP => "ClusterIP",
@@ -78,7 +77,6 @@ pub(super) fn hosts_schema(_: &mut SchemaGenerator) -> Schema {
 
 /// Normalizes a host as peers do: the shortest form of an IP address, or a host name in lower case. Returns `None` if
 /// it is neither.
-#[must_use]
 pub fn host(text: &str) -> Option<String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some(address.to_string());
@@ -95,7 +93,6 @@ pub fn host(text: &str) -> Option<String> {
 }
 
 /// Splits `host:port` or `[v6]:port`, and normalizes the [`host`]. Returns `None` if a part is missing or invalid.
-#[must_use]
 pub fn host_and_port(text: &str) -> Option<(String, u16)> {
     let (name, port) = text.rsplit_once(':')?;
     let name = match name.strip_prefix('[') {
@@ -107,7 +104,6 @@ pub fn host_and_port(text: &str) -> Option<(String, u16)> {
 
 /// Whether the last label has only digits. Such a name cannot be in a URL or certificate, because it could be an IP
 /// address.
-#[must_use]
 pub fn ends_in_number(name: &str) -> bool {
     name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()))
 }

@@ -50,7 +50,6 @@ impl Default for StorageSpec {
 
 impl StorageSpec {
     /// The storage class, whichever field has it.
-    #[must_use]
     pub fn class(&self) -> Option<&str> {
         self.storage_class_name.as_deref().or(self.class_name.as_deref())
     }

@@ -11,7 +11,6 @@ const BYTES: usize = 64 << 20;
 const LOOK: Duration = Duration::from_millis(300);
 
 /// Measures CRC32C and memory copy.
-#[must_use]
 pub fn per_core() -> Vec<Limit> {
     let source = vec![0x5A; BYTES];
     let mut target = vec![0; BYTES];

@@ -13,7 +13,6 @@ pub struct OtherLoad {
 }
 
 impl OtherLoad {
-    #[must_use]
     pub fn begin(servers: &Servers) -> Self {
         let (busy, all) = machine();
         Self { busy, all, ours: ours(servers) }
@@ -21,7 +20,6 @@ impl OtherLoad {
 
     /// CPU time since the start used neither by the servers nor by this process, in percent of all CPUs. `None` if no
     /// time has passed.
-    #[must_use]
     pub fn percent(&self, servers: &Servers) -> Option<f64> {
         let (busy, all) = machine();
         let all = all - self.all;

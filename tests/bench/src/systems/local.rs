@@ -59,7 +59,6 @@ impl LocalLauncher {
     }
 
     /// Output of `hcube --version`.
-    #[must_use]
     pub fn version(&self) -> String {
         let output = Command::new(&self.program).arg("--version").stdin(Stdio::null()).output();
         output.map_or_else(
@@ -136,7 +135,6 @@ impl LocalHypercube {
     }
 
     /// `HOST:PORT` of each peer.
-    #[must_use]
     pub fn hosts(&self) -> Vec<String> {
         self.endpoints.iter().filter_map(|endpoint| Some(endpoint.split_once("://")?.1.to_owned())).collect()
     }
