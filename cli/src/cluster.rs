@@ -22,6 +22,7 @@ mod members;
 pub mod plan;
 mod recovery;
 pub mod replica;
+pub mod scrub;
 mod settings;
 mod status;
 mod watch;
@@ -75,6 +76,10 @@ pub async fn run(
             let administration = Administration::find(&admin, connection, forward).await?;
             let paused = (pause || resume).then_some(pause);
             changes::rebalance(&administration, paused, WaitArgs { no_wait: !wait, timeout }, output).await
+        }
+        ClusterCommand::Scrub { accept_data_loss, admin } => {
+            scrub::run(&Administration::find(&admin, connection, forward).await?, accept_data_loss, output)
+                .await
         }
         ClusterCommand::UnsafeRecover { lost, metadata, accept_data_loss, admin } => {
             let administration = Administration::find(&admin, connection, forward).await?;

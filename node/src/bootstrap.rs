@@ -87,7 +87,7 @@ pub struct StoredGenesis {
 /// # Errors
 /// If the identity cannot be read, or is missing although there is a log.
 pub fn identity<D: Disk>(disk: &D, new_incarnation: Incarnation) -> Result<DiskIdentity, Error> {
-    if let Some(identity) = DiskIdentity::load(disk)? {
+    if let Some(identity) = hcube_storage::load_identity(disk)? {
         return Ok(identity);
     }
     if disk.exists(LOG_DIR)? && !disk.list(LOG_DIR)?.is_empty() {

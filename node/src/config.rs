@@ -62,6 +62,8 @@ pub struct Config {
     /// Number of sealed log segments from which on records are moved to sorted files. With more of them, a busy log would
     /// only postpone the work to the next load.
     pub sealed_segments_target: usize,
+    /// Time between two checks of all files, in milliseconds. With 0, they run only on request.
+    pub scrub_interval_ms: u64,
     /// Maximum memory of the requests in flight, in bytes.
     pub request_bytes_max: usize,
     /// Memory for batches that were read and are still in use, in bytes. Beyond it, reads become slow.
@@ -116,6 +118,7 @@ impl Config {
             tick_ms: 100,
             segment_bytes: 64 << 20,
             sealed_segments_target: 3,
+            scrub_interval_ms: hcube_broker::Config::default().scrub_interval_ms,
             request_bytes_max: 256 << 20,
             read_bytes_max: 1 << 30,
             group_bytes_max: hcube_coordinator::Config::default().bytes_max,

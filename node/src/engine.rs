@@ -5,6 +5,7 @@
 //!                                   ├──> readers ─────> core
 //!                                   ├──> maintenance ─> core
 //!                                   ├──> compaction ──> core
+//!                                   ├──> scrub ───────> core
 //!                                   ├──> coordinator ─> core
 //!                                   └──> links, clients
 //! ```
@@ -26,6 +27,7 @@ mod io_throttle;
 mod log_thread;
 mod maintenance;
 mod readers;
+mod scrub_thread;
 
 use std::io;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ use hcube_coordinator::Coordinator;
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::MemberIdentity;
-use hcube_log::{Log, OpenError, Recovery};
+use hcube_log::{Log, OpenError};
 use hcube_storage::Storage;
 use tokio::runtime;
 use tokio::sync::watch;
@@ -159,12 +161,16 @@ impl Engine {
         let (compactions, steps) = mpsc::channel();
         let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
         threads.spawn("compaction", move || compaction_thread::run(&steps, &files, &core, &pace))?;
+        let (repairs, jobs) = mpsc::channel();
+        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
+        threads.spawn("scrub", move || scrub_thread::run(&jobs, &files, &core, &pace))?;
         let coordinator = threads.spawn_coordinator(config, &meta, &inputs, metrics)?;
         let outputs = Outputs {
             coordinator,
             log: log_jobs,
             reads,
             maintenance,
+            repairs,
             compactions,
             links,
             storage,
@@ -254,11 +260,16 @@ fn open_peer(config: &Config, disk: &RealDisk, member: MemberIdentity) -> Result
         torn_bytes = recovery.torn_bytes,
         "log opened"
     );
-    remove_orphans(disk, &recovery)
-        .map_err(|source| Error::Io { what: "cannot clean up the sorted files", source })?;
+    if let Some(damage) = &recovery.damage {
+        tracing::warn!(first = ?damage.positions.first(), replicas = damage.shards.len(), "the log is damaged, and is being repaired; check the disk");
+    }
     let storage = Storage::new(disk.clone(), reader)
         .with_reserved_bytes(RESERVED_SEGMENTS * config.segment_bytes)
         .with_key_map(hcube_core::key::KeyHasher::new(rand::random()), config.key_map_bytes);
+    let orphans = storage.remove_orphans(&recovery);
+    for orphan in orphans.map_err(|source| Error::Io { what: "cannot clean up the sorted files", source })? {
+        tracing::info!(file = %orphan, "removed an unreferenced sorted file");
+    }
     Ok(OpenedPeer { peer, log, storage, clock })
 }
 
@@ -339,14 +350,7 @@ fn peer_config(node: &Config, log: &Log<RealDisk>) -> hcube_broker::Config {
         base_bytes_max: config.base_bytes_max.min(room),
         full_disk_publish_bytes: node.segment_bytes / 2,
         requests_bytes_max: node.request_bytes_max,
+        scrub_interval_ms: node.scrub_interval_ms,
         ..config
     }
-}
-
-/// Removes sorted files that an earlier run did not finish or reference.
-fn remove_orphans(disk: &RealDisk, recovery: &Recovery) -> io::Result<()> {
-    for orphan in hcube_storage::remove_orphans(disk, recovery)? {
-        tracing::info!(file = %orphan, "removed an unreferenced sorted file");
-    }
-    Ok(())
 }

@@ -354,7 +354,7 @@ fn error_label(error: &Error) -> &'static str {
         Error::ReplicaNotFound => "replica-not-found",
         Error::Overloaded => "overloaded",
         Error::DiskFull => "disk-full",
-        Error::Read(_) => "read-failed",
+        Error::Read(_) | Error::Damaged { .. } => "read-failed",
         Error::NotLeader(_) => "not-leader",
         Error::Change(_) => "change-refused",
         Error::Removed => "removed",

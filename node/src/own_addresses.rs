@@ -30,6 +30,15 @@ struct LastRun {
     reached_at: Option<Reached>,
 }
 
+/// The content of the file.
+#[derive(Serialize, Deserialize)]
+struct StoredRun {
+    #[serde(flatten)]
+    run: LastRun,
+    /// Of `run` as JSON. Older versions neither write nor read it.
+    crc: Option<u32>,
+}
+
 /// The addresses under which others reach a peer, `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Reached {
@@ -38,6 +47,10 @@ struct Reached {
 }
 
 impl LastRun {
+    fn crc(&self) -> Option<u32> {
+        serde_json::to_vec(self).ok().map(|json| crc32c::crc32c(&json))
+    }
+
     fn of(config: &Config) -> Self {
         Self { peer_listen: config.peer_listen, client_listen: config.client_listen, reached_at: None }
     }
@@ -169,7 +182,11 @@ fn load<D: Disk>(disk: &D) -> io::Result<Option<LastRun>> {
     }
     let mut raw = vec![0; usize::try_from(length).unwrap_or_default()];
     file.read_exact_at(&mut raw, 0)?;
-    Ok(Some(serde_json::from_slice(&raw)?))
+    let StoredRun { run, crc } = serde_json::from_slice(&raw)?;
+    if crc.is_some() && crc != run.crc() {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"));
+    }
+    Ok(Some(run))
 }
 
 fn store<D: Disk>(disk: &D, run: &LastRun) -> io::Result<()> {
@@ -177,7 +194,7 @@ fn store<D: Disk>(disk: &D, run: &LastRun) -> io::Result<()> {
         disk.remove(TEMPORARY)?;
     }
     let file = disk.create_new(TEMPORARY)?;
-    file.write_at(&serde_json::to_vec(run)?, 0)?;
+    file.write_at(&serde_json::to_vec(&StoredRun { run: run.clone(), crc: run.crc() })?, 0)?;
     file.sync_data()?;
     disk.rename(TEMPORARY, PATH)?;
     disk.sync_dir("")

@@ -106,6 +106,9 @@ pub struct Args {
     /// Size of new log segments
     #[arg(long, env = "HCUBE_SEGMENT_BYTES", value_name = "BYTES", default_value_t = 64 << 20)]
     pub segment_bytes: u64,
+    /// How often to check all files for damage, in milliseconds; 0 for only with `hcube cluster scrub`
+    #[arg(long, env = "HCUBE_SCRUB_INTERVAL_MS", value_name = "MS", default_value_t = hcube_broker::Config::default().scrub_interval_ms)]
+    pub scrub_interval_ms: u64,
     /// How long to keep accepting connections after SIGTERM, in milliseconds. /readyz returns 503 meanwhile, so that
     /// load balancers stop sending new connections. A peer that was removed from its hypercube does not wait
     #[arg(long, env = "HCUBE_SHUTDOWN_DELAY_MS", value_name = "MS", default_value_t = 0)]
@@ -145,6 +148,7 @@ impl Args {
             is_pod: self.is_pod(),
             feature_level: self.feature_level,
             segment_bytes: self.segment_bytes,
+            scrub_interval_ms: self.scrub_interval_ms,
             ..Config::new(&self.data_dir, cluster_secret, admin_token)
         };
         let access = AccessConfig {
@@ -210,6 +214,7 @@ impl Args {
             ("HCUBE_NO_CONSOLE", self.no_console.to_string()),
             ("HCUBE_KAFKA_PARTITIONS", self.kafka_partitions.to_string()),
             ("HCUBE_TRANSACTION_MAX_TIMEOUT_MS", self.transaction_max_timeout_ms.to_string()),
+            ("HCUBE_SCRUB_INTERVAL_MS", self.scrub_interval_ms.to_string()),
             ("HCUBE_SEGMENT_BYTES", self.segment_bytes.to_string()),
             ("HCUBE_SHUTDOWN_DELAY_MS", self.shutdown_delay_ms.to_string()),
             ("HCUBE_LOG_JSON", self.log_json.to_string()),

@@ -93,6 +93,16 @@ pub enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
+    /// Check all files of all peers now, and repair what is damaged
+    ///
+    /// Peers also do this by themselves, once a week. The command fails unless all peers end with good copies. After Ctrl-C, they continue.
+    Scrub {
+        /// If too many copies of a slot's log are damaged, continue with the longest one; later messages are lost
+        #[arg(long)]
+        accept_data_loss: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Recover slots after the permanent loss of most of their disks; may lose messages
     ///
     /// This is the last resort: messages that only the lost disks held are gone for good.

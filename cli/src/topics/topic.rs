@@ -22,8 +22,8 @@ use serde::Serialize;
 use super::transaction::report_waiting_in;
 use super::transfer::compaction::{has_policy, may_have_holes};
 use crate::args::position::Position;
-use crate::cluster::Administration;
 use crate::cluster::args::WaitArgs;
+use crate::cluster::{Administration, scrub};
 use crate::k8s::PortForward;
 use crate::messages::pull;
 use crate::topics::topic::args::{AlterTopicArgs, CreateTopicArgs, TopicCommand};
@@ -79,6 +79,10 @@ pub async fn run(
             output.document(&details, describe_details)
         }
         TopicCommand::Alter(args) => alter(&client, args, connection, forward, output).await,
+        TopicCommand::SkipLost { topic, partition, yes, admin } => {
+            let administration = Administration::find(&admin, connection, forward).await?;
+            scrub::skip_lost(&administration, &topic, partition, yes, output).await
+        }
         TopicCommand::Purge { topic, before, partition } => {
             purge(&client, topic, before, partition, output).await
         }

@@ -4,6 +4,7 @@ mod join;
 mod members;
 mod pod;
 mod recovery;
+mod scrub;
 
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Vertex};
 use hcube_core::limits;
@@ -18,6 +19,7 @@ use crate::json::UuidSchema;
 pub use join::{INVITATION_PREFIX, JoinServer, ServerSecrets, is_invitation};
 pub use pod::{DiscardDirectory, FailedLookup, PodDiagnosis, UnusableDirectory};
 pub use recovery::{Recovered, UnsafeRecover};
+pub use scrub::{LostMessages, PeerScrub, ScrubStatus, SkipLost, StartScrub};
 
 pub use members::{
     AddMember, ClusterRef, LostMember, MemberStatus, Members, PatchCluster, ReadReplicas, Removed,

@@ -107,6 +107,7 @@ impl Problem {
         match (self.code, self.status) {
             (Code::Unrecognized, 429 | 503 | 507) => Retry::Later,
             (Code::Unrecognized, 500..) => Retry::IfIdempotent,
+            (Code::Damaged, 410) => Retry::Never,
             (code, _) => code.retry(),
         }
     }

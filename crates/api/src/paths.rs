@@ -113,6 +113,10 @@ pub const BLOCK: &str = "/v1/access/block";
 pub const UNBLOCK: &str = "/v1/access/unblock";
 /// Administration port: number of read replicas of a topic.
 pub const READ_REPLICAS: &str = "/v1/topics/{topic}/read-replicas";
+/// Administration port: checks of all files.
+pub const SCRUB: &str = "/v1/scrub";
+/// Administration port: skips the lost messages of a topic.
+pub const SKIP_LOST: &str = "/v1/topics/{topic}/skip-lost";
 /// Balancing by load.
 pub const BALANCING: &str = "/v1/balancing";
 

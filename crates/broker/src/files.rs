@@ -14,12 +14,13 @@ use self::compaction::{Compactions, decide_compactions, end_tombstone_waits};
 use self::flush::FlushQueue;
 use self::retention::LogStartSearches;
 use self::snapshots::Snapshots;
-use crate::Event;
 use crate::command::SlotCommand;
+use crate::damage::DiskPart;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::request::DiskStatus;
+use crate::{Action, Event};
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
@@ -58,6 +59,19 @@ impl Files {
             } => self.flushes.records_deleted(*shard),
             PeerNotice::Applied { shard, command: SlotCommand::Compact { partition, .. }, .. } => {
                 self.compactions.add_due((*shard, *partition), cx.env.now.mono_ms)
+            }
+            PeerNotice::Repaired { shard, partition } => {
+                if cx.replicas.partition(*shard, *partition).is_some_and(|state| state.is_compacted()) {
+                    // Its records were accepted for the marks that the replica had before.
+                    self.snapshots.cancel_staging(cx, *shard);
+                }
+                self.flushes.repaired(*shard);
+            }
+            PeerNotice::Rewrite(DiskPart::File(file)) => {
+                self.flushes.erasure.rewrite(*file, cx.env.now.mono_ms)
+            }
+            PeerNotice::Rewrite(DiskPart::Log) => {
+                cx.actions.extend(self.flushes.erasure.begin_repair().then_some(Action::RenewLog))
             }
             PeerNotice::Restored { unused, .. } => self.flushes.delete_when_durable(unused.clone()),
             PeerNotice::Destroyed { shard, unused } => {

@@ -5,7 +5,8 @@ pub(crate) mod calls;
 mod checks;
 mod clock;
 pub(crate) mod context;
-mod environment;
+pub(crate) mod environment;
+pub(crate) mod fetched;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod freshness;

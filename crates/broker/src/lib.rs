@@ -14,6 +14,7 @@ mod protocol;
 mod publish;
 mod queues;
 mod reads;
+mod repair;
 mod routing;
 pub mod slot;
 mod transactions;
@@ -41,7 +42,9 @@ pub use protocol::observations::{Illness, LinkQuality, Observations, ObservedPee
 pub use protocol::watch::{
     LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
 };
-pub use protocol::{command, compaction, coordinator, frame, held, merge, recovery, request, transaction};
+pub use protocol::{
+    command, compaction, coordinator, damage, frame, held, merge, recovery, request, transaction,
+};
 pub use publish::open_batches;
 pub use queues::holes;
 pub use reads::lists;
@@ -87,6 +90,8 @@ pub struct Config {
     pub load_ticks: u64,
     /// No peer below this load is relieved of publishes.
     pub busy_load: u64,
+    /// Time between the starts of two scrubs, in milliseconds. With 0, they run only on request.
+    pub scrub_interval_ms: u64,
 }
 
 impl Default for Config {
@@ -105,6 +110,7 @@ impl Default for Config {
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
             load_ticks: 100,
+            scrub_interval_ms: 7 * 86_400_000,
             busy_load: hcube_core::load::BUSY_LOAD,
         }
     }
@@ -201,6 +207,8 @@ pub enum Event {
     Received { file: SortedFileId, result: Result<Option<SortedFileMeta>, ReceiveError> },
     /// An output of the coordinator.
     Coordinator(CoordinatorOutput),
+    /// A failed read, or the result of an [`Action::Repair`].
+    Repair(damage::RepairEvent),
 }
 
 /// Why received records were not written.
@@ -262,6 +270,8 @@ pub enum Action {
     RenewLog,
     /// Pass an input to the coordinator, then report its outputs as [`Event::Coordinator`].
     Coordinator(CoordinatorInput),
+    /// Execute the job, then report its result, if it has one, as [`Event::Repair`].
+    Repair(damage::RepairJob),
 }
 
 /// Batches to read for a pull.

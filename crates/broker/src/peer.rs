@@ -29,10 +29,10 @@ pub struct Peer {
 impl Peer {
     /// Starts a peer from its log. `read` returns the data of an entry; `seed` is for election timeouts and IDs.
     ///
-    /// Slot replicas with damaged log entries are destroyed and replaced.
+    /// Replicas with a damaged log are not trusted until it is restored.
     ///
     /// # Errors
-    /// If the metadata shard is damaged, or the node is not a member of the cluster. Then nothing has been changed.
+    /// If the metadata is lost, or the node is not a member of the cluster. Then nothing has been changed.
     pub fn start(
         config: Config,
         node: NodeId,
@@ -43,6 +43,9 @@ impl Peer {
     ) -> Result<Self, StartError> {
         let kernel = Kernel::start(config, node, recovery, read, now, seed)?;
         let mut peer = Self { parts: Components::new(&kernel), kernel };
+        if recovery.damage.is_some() {
+            peer.parts.repair.log_was_damaged(now);
+        }
         peer.deliver_notices();
         Ok(peer)
     }
@@ -90,7 +93,21 @@ impl Peer {
                 parts.files.disk_event(&mut kernel.context(), event);
             }
             Event::DiskSpace(space) => kernel.env.disk_space = Some(space),
-            Event::Fetched { shard, token, entries } => kernel.replicas.shards.fetched(shard, token, entries),
+            Event::Fetched { shard, token, entries } => {
+                if entries.is_none() {
+                    // If the entries are damaged, the follower needs a snapshot that includes them.
+                    parts.files.flushes.request(vec![shard]);
+                }
+                kernel.replicas.shards.fetched(shard, token, entries);
+            }
+            Event::Repair(event) => parts.repair.disk_event(&mut kernel.context(), event),
+            Event::Received { file, result } if parts.repair.records.writes(file) => {
+                parts.repair.records.received(&mut kernel.context(), result)
+            }
+            Event::LogRenewed(_) => {
+                parts.repair.checks.log_renewed();
+                parts.files.disk_event(&mut kernel.context(), event);
+            }
             Event::ReadDone { token, result } => {
                 if let Some(result) = parts.files.retention.search_read(&mut kernel.context(), token, result)
                 {
@@ -100,7 +117,6 @@ impl Peer {
             Event::Flushed { .. }
             | Event::Compacted(_)
             | Event::UnderusedSegment(_)
-            | Event::LogRenewed(_)
             | Event::Received { .. } => parts.files.disk_event(&mut kernel.context(), event),
             Event::Coordinator(output) => parts.hosted.coordinator_output(&mut kernel.context(), output),
         }

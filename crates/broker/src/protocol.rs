@@ -3,6 +3,7 @@
 pub mod command;
 pub mod compaction;
 pub mod coordinator;
+pub mod damage;
 pub mod frame;
 pub mod held;
 pub mod merge;

@@ -11,18 +11,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::ShardId;
 
-use self::copies::fetched;
+use self::copies::{fetch_error, fetched};
 use self::rules::{PullStep, is_beyond_replica, needs_leader, pull_step, pulled, read_result_step};
 use self::watch::Watches;
 use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
+use crate::request::{Answer, Pull, Request, StartPosition, StoredBatch};
 use crate::{Action, ReadError, ReadToken};
 
 /// How often a read is planned again because its records were moved.
 const READ_TRIES: u32 = 5;
+/// How often a failed read is repeated, a tick apart, while a check looks for the damage.
+const CHECK_TRIES: u32 = 40;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
@@ -85,6 +87,8 @@ impl Reads {
         match step {
             Ok(PullStep::Answer(answer)) => cx.finish(id, Ok(answer)),
             Ok(PullStep::Read(plan)) => {
+                cx.calls[id].is_cut_by_damage =
+                    cx.replicas.slots[&shard].unreadable.next(plan.partition, plan.from).is_some();
                 cx.calls.set_state(id, CallState::Disk);
                 // The wait time of the poll no longer applies: there are records to read.
                 cx.calls.wake_at(id, u64::MAX);
@@ -115,6 +119,12 @@ impl Reads {
             call.tries += 1;
             return self.pull(cx, id, shard);
         }
+        if matches!((&call.request, &result), (Request::Pull(_), Err(ReadError::Gone | ReadError::Failed(_))))
+            && call.tries < CHECK_TRIES
+        {
+            call.tries += 1;
+            return cx.park(id);
+        }
         let call = &cx.calls[id];
         match &call.request {
             Request::Pull(pull) => {
@@ -122,12 +132,13 @@ impl Reads {
                 self.take_pull_step(cx, id, shard, step);
             }
             // The replica that catches up retries failed reads.
-            Request::FetchRecords { from, .. } => {
+            Request::FetchRecords { partition, from, .. } => {
                 let answer = result.map(|batches| match call.marks.as_deref() {
                     Some(marks) => Answer::CompactedRecords { batches, marks: *marks },
                     None => fetched(*from, batches),
                 });
-                cx.finish(id, answer.map_err(|error| Error::Read(error.to_string())));
+                let answer = answer.map_err(|error| fetch_error(cx, shard, *partition, *from, &error));
+                cx.finish(id, answer);
             }
             _ => {}
         }

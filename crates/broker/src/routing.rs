@@ -94,7 +94,10 @@ impl Router {
         match route {
             ServedBy::Node(node) => {
                 // Requests to unknown nodes fail here.
-                let is_remote = node != cx.env.node && cx.env.meta.members.contains_key(&node);
+                // The metadata of a damaged peer may be older than its links.
+                let is_witness = matches!(call.origin, Origin::Witness(..));
+                let is_remote =
+                    node != cx.env.node && (is_witness || cx.env.meta.members.contains_key(&node));
                 return Ok(if is_remote { Destination::Remote(node) } else { Destination::Local });
             }
             ServedBy::AnyReplica if cx.replicas.can_read(shard) => return Ok(Destination::Local),
@@ -258,6 +261,9 @@ impl Router {
                 | Ok(Answer::Pulled { .. }
                     | Answer::NodeStatus(_)
                     | Answer::NodeHealth(_)
+                    | Answer::CompactedRecords { .. }
+                    | Answer::Damage(_)
+                    | Answer::Witness(_)
                     | Answer::MetadataStatus(_)
                     | Answer::Changed(Changed::MetadataRecovered { .. }))
         );

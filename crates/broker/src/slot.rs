@@ -15,6 +15,7 @@ pub mod progress;
 mod publishers;
 mod shares;
 mod snapshot;
+mod splice;
 mod time;
 mod time_index;
 mod transactional_ids;
@@ -322,7 +323,7 @@ impl SlotStateMachine {
     /// Whether there are records in the log.
     pub fn has_records_in_log(&self) -> bool {
         let in_log = |chunk: &Chunk| matches!(chunk.location, ChunkLocation::Log(_));
-        self.partitions.values().any(|partition| partition.chunks().next_back().is_some_and(in_log))
+        self.partitions.values().any(|partition| partition.chunks().rev().any(in_log))
     }
 
     /// Updates the locations after a flush moved all records up to `index` of the log, and those of the files

@@ -10,6 +10,7 @@ pub mod printer;
 pub mod progress;
 pub mod retries;
 pub mod route;
+pub mod scrub;
 pub mod shell;
 pub mod signals;
 pub mod units;

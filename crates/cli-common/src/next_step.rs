@@ -93,9 +93,8 @@ pub fn next_step(code: Code) -> &'static str {
         Code::UnknownHost => "use the address that `hcube cluster status` shows for the peer",
         Code::CrossOrigin => "add the origin of the web page to HCUBE_ALLOWED_ORIGINS of the peers",
         Code::ReplicaNotHere => "list the replicas with `hcube replica list TOPIC`",
-        Code::Damaged | Code::Internal => {
-            "see the log of the peer, with `hcube local logs` or `kubectl logs`"
-        }
+        Code::Damaged => "find and repair all damage with `hcube cluster scrub`",
+        Code::Internal => "see the log of the peer, with `hcube local logs` or `kubectl logs`",
         Code::Unrecognized => {
             "check --endpoint; if it belongs to a hypercube, install a newer version of the command"
         }

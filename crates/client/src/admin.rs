@@ -3,7 +3,8 @@
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, DiscardDirectory, MemberStatus, Members, PatchCluster,
-    PeerIdentity, PodDiagnosis, ReadReplicas, Recovered, Removed, SetReadReplicas, UnsafeRecover,
+    PeerIdentity, PodDiagnosis, ReadReplicas, Recovered, Removed, ScrubStatus, SetReadReplicas, SkipLost,
+    StartScrub, UnsafeRecover,
 };
 use hcube_api::cluster::Rebalance;
 use hcube_api::load::{Balancing, SetBalancing};
@@ -150,6 +151,36 @@ impl Admin {
     /// See [`Error`].
     pub async fn set_paused(&self, cluster: ClusterId, paused: bool) -> Result<Rebalance, Error> {
         self.patch(&PatchCluster { cluster_id: cluster, replication: None, paused: Some(paused) }).await
+    }
+
+    /// Returns the scrubs and repairs of all peers, and the lost messages.
+    ///
+    /// # Errors
+    /// `not-ready` below feature level 4; see [`Error`].
+    pub async fn scrub_status(&self) -> Result<ScrubStatus, Error> {
+        self.client.execute(&ApiRequest::get(paths::SCRUB)).await?.json()
+    }
+
+    /// Starts a check of all files.
+    ///
+    /// # Errors
+    /// As [`Self::scrub_status`].
+    pub async fn start_scrub(&self, request: &StartScrub) -> Result<ScrubStatus, Error> {
+        self.client.execute(&ApiRequest::new(Method::POST, paths::SCRUB).json(request)).await?.json()
+    }
+
+    /// Begins to skip the lost messages of a partition. It is done when the status no longer lists them.
+    ///
+    /// # Errors
+    /// `unknown-topic`; `invalid-argument` if no message follows them; see [`Error`].
+    pub async fn skip_lost(
+        &self,
+        topic: &Name,
+        cluster: ClusterId,
+        partition: u16,
+    ) -> Result<ScrubStatus, Error> {
+        let request = ApiRequest::new(Method::POST, paths::SKIP_LOST.replace("{topic}", topic.as_str()));
+        self.client.execute(&request.json(&SkipLost { cluster_id: cluster, partition })).await?.json()
     }
 
     /// Returns whether balancing by load is on, and its last moves.

@@ -21,6 +21,7 @@ use hcube_log::{LogPosition, Op};
 pub use conf::ConfStep;
 pub use entry::EntryKind;
 pub use restore::{Replayed, RestoreError};
+pub use shard::Trust;
 pub use shards::{Indexes, Shards};
 pub use storage::{Located, SnapshotData};
 pub use wire::Envelope;

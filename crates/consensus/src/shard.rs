@@ -8,6 +8,7 @@ mod overload;
 mod snapshots;
 mod start;
 mod suspect_leader;
+mod trust;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,6 +33,7 @@ use start::{MESSAGE_BYTES, raw_node};
 
 pub(crate) use force::Forced;
 pub(crate) use start::ReplicaStart;
+pub use trust::Trust;
 
 /// A `raft::Ready` whose write is in progress, and the messages that have to wait for it.
 struct PendingWrite {
@@ -60,6 +62,7 @@ pub(crate) struct ShardOutput<'a> {
 pub(crate) struct Shard {
     id: ShardId,
     pub replica: ReplicaId,
+    pub trust: Trust,
     raw: RawNode<Store>,
     nodes: BTreeMap<ReplicaId, NodeId>,
     applied: u64,
@@ -84,6 +87,7 @@ impl Shard {
         let mut shard = Self {
             id,
             replica,
+            trust: if store.hard_state().vote == HardState::UNTRUSTED { Trust::Silent } else { Trust::Full },
             raw: raw_node(id, replica, store, applied),
             nodes,
             applied,
@@ -112,13 +116,15 @@ impl Shard {
                 self.stretch_timeout();
             }
             self.raw.tick();
+        } else if self.trust != Trust::Full {
+            self.tick_without_campaign();
         }
         self.fail_stuck_snapshots(snapshot_ticks);
     }
 
     pub fn step(&mut self, from: NodeId, envelope: Envelope) {
         let known = self.nodes.get(&envelope.from) == Some(&from);
-        if !known || envelope.to != self.replica {
+        if !known || envelope.to != self.replica || !self.trust.admits(&envelope.message) {
             return;
         }
         if envelope.message.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {

@@ -1,5 +1,7 @@
 //! All shards of a node, which share one write.
 
+mod untrusted;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -80,7 +82,18 @@ impl Shards {
         base: Base,
         nodes: BTreeMap<ReplicaId, NodeId>,
     ) {
-        let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
+        self.create_with_vote(shard, replica, base, nodes, 0);
+    }
+
+    fn create_with_vote(
+        &mut self,
+        shard: ShardId,
+        replica: ReplicaId,
+        base: Base,
+        nodes: BTreeMap<ReplicaId, NodeId>,
+        vote: u64,
+    ) {
+        let hard_state = HardState { term: base.term, vote, commit: base.index };
         let store = Store::new(hard_state, &base, &[], Vec::new(), self.config.cache_bytes);
         let (applied, conf) = (base.index, base.conf.clone());
         self.pending_ops.push(Op::Base { shard, replica, base });

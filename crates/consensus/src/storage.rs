@@ -156,6 +156,10 @@ impl Store {
         self.meta_at(index)?.position
     }
 
+    pub fn kind(&self, index: u64) -> Option<u8> {
+        Some(self.meta_at(index)?.kind)
+    }
+
     /// Location of an entry's data.
     pub fn locate(&self, index: u64) -> Option<Located> {
         let meta = self.meta_at(index)?;

@@ -95,6 +95,16 @@ pub enum Failpoint {
     TombstoneWaitNotRestarted,
     /// A stored hole is read beyond the end of its chunk.
     HoleNotCut,
+    /// A replica with a damaged log votes for any candidate, and campaigns with what it has left.
+    UntrustedReplicaVotes,
+    /// A repair leaves out the first batch that it fetches.
+    RepairSkipsBatch,
+    /// A repair takes the records of a compacted replica as if they had its own marks.
+    RepairIgnoresMarks,
+    /// Records count as lost although a replica has not responded.
+    LostAfterOneReplica,
+    /// The log is not renewed after damage.
+    DamagedLogKept,
     /// A consumer group that skips a hole also skips the record after it.
     SkipPassesRecord,
     /// Readers of committed records do not stop at an open transaction.
@@ -143,7 +153,7 @@ pub enum Failpoint {
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 71] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -188,6 +198,11 @@ impl Failpoint {
         Self::ReplacedLeaderServesCompacted,
         Self::TombstoneWaitNotRestarted,
         Self::HoleNotCut,
+        Self::UntrustedReplicaVotes,
+        Self::RepairSkipsBatch,
+        Self::RepairIgnoresMarks,
+        Self::LostAfterOneReplica,
+        Self::DamagedLogKept,
         Self::SkipPassesRecord,
         Self::OpenRecordsRead,
         Self::OpenRecordsCompacted,

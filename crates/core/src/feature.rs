@@ -61,6 +61,8 @@ pub const COMPACTION_REPORTS: u32 = 4;
 pub const PULSES: u32 = 4;
 /// Peers request what the others observe of their disks and links.
 pub const HEALTH_REPORTS: u32 = 4;
+/// Peers report damage and restore each other's logs. A hard state can mark its replica as untrusted.
+pub const REPAIR: u32 = 4;
 /// Consumer groups store when their records have failed.
 pub const RETRY_TIMES: u32 = 4;
 /// Requests and responses between peers, and snapshots of the metadata, have tagged sections.

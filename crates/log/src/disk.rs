@@ -55,6 +55,44 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Whether a read failed because of the file, and not because the process lacks a resource or a permission.
+pub fn is_damage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    !matches!(
+        Errno::from_io_error(error),
+        Some(
+            Errno::MFILE
+                | Errno::NFILE
+                | Errno::NOMEM
+                | Errno::ACCESS
+                | Errno::PERM
+                | Errno::ROFS
+                | Errno::AGAIN
+        )
+    )
+}
+
+/// Fills `buf` from byte `at`, with zeros for the blocks that cannot be read. Returns where those begin.
+pub(crate) fn read_or_zeros<F: File>(file: &F, buf: &mut [u8], at: u64) -> io::Result<Vec<u64>> {
+    let mut unreadable = Vec::new();
+    if file.read_exact_at(buf, at).is_ok() {
+        return Ok(unreadable);
+    }
+    let (first, rest) = buf.split_at_mut(buf.len().min(BLOCK_BYTES - at as usize % BLOCK_BYTES));
+    let mut at = at;
+    for block in std::iter::once(first).chain(rest.chunks_mut(BLOCK_BYTES)) {
+        match file.read_exact_at(block, at) {
+            Err(error) if is_damage(&error) => {
+                block.fill(0);
+                unreadable.push(at);
+            }
+            read => read?,
+        }
+        at += block.len() as u64;
+    }
+    Ok(unreadable)
+}
+
 /// Zeros are written in chunks of this many bytes.
 pub(crate) const ZEROS_BYTES: usize = 512 << 10;
 
@@ -91,6 +129,9 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
     }
     /// Makes everything written durable (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
+    /// Drops the bytes before `end` from the page cache, so that the next read shows what the disk has.
+    fn evict(&self, _end: u64) {}
+
     /// Number of hard links to the file.
     fn links(&self) -> io::Result<u64>;
     /// Size of the file in bytes.

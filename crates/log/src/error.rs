@@ -73,9 +73,7 @@ pub enum WriteError {
     /// This node holds another replica of the shard.
     #[error("this node holds replica {held} of shard {shard}, not {found}")]
     OtherReplica { shard: ShardId, held: ReplicaId, found: ReplicaId },
-    /// The shard is damaged. It can only be destroyed, or created again with a new replica id.
-    #[error("shard {0} is damaged in this log; its replica must be replaced")]
-    Damaged(ShardId),
+
     /// The write failed. The process must end.
     #[error("cannot write the log: {0}")]
     Io(#[source] io::Error),

@@ -4,11 +4,12 @@
 //! the simulator calls it, over a real or a faulty [`disk::Disk`].
 //!
 //! - [`Log`] appends entries, votes and bases of all shards to one write-ahead log; one `fdatasync` covers all.
-//! - [`Log::open`] scans the segments. It cuts a torn tail, and reports damage instead of repairing it silently.
+//! - [`Log::open`] scans the segments. It cuts a torn tail, and reports what damage has left of each shard.
 //! - [`sorted`] holds the files that records move into before their segments are deleted.
 //! - [`identity`] binds a disk to one incarnation of a node.
 
 pub mod disk;
+mod end_mark;
 mod error;
 mod frame;
 pub mod identity;
@@ -18,11 +19,15 @@ mod reader;
 mod recovery;
 mod scan;
 mod segment;
+pub mod small_file;
 pub mod sorted;
 
 pub use crate::error::{OpenError, SyncError, WriteError};
 pub use crate::log::{Config, Log, PreallocatedSegment, Preallocation, Stats};
 pub use crate::ops::{Base, Entry, HardState, LogPosition, Op};
 pub use crate::reader::LogReader;
-pub use crate::recovery::{Damage, DamageScope, RecoveredEntry, RecoveredShard, Recovery, SegmentPosition};
+pub use crate::recovery::{
+    Certainty, Damage, EntryLink, RecoveredEntry, RecoveredShard, Recovery, Salvage, SegmentPosition,
+    SpareEntry,
+};
 pub use crate::sorted::{SortedFileId, SortedFileMeta};

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hcube_core::ids::{ReplicaId, ShardId};
+use parking_lot::Mutex;
 
 use crate::disk::{Disk, File};
 use crate::error::{SyncError, WriteError};
 use crate::ops::{LogPosition, Op};
 use crate::reader::{LogReader, SegmentFiles};
 use crate::recovery::SegmentPosition;
-use crate::segment;
+use crate::{end_mark, segment};
 
 mod open;
 mod preallocate;
@@ -96,10 +97,12 @@ pub struct Log<D: Disk> {
     shards: BTreeMap<ShardId, ShardIndex>,
     /// Destroyed replicas, each with the segment of its latest tombstone.
     tombstones: BTreeMap<(ShardId, ReplicaId), u64>,
-    /// Damaged shards that are not replaced yet, each with the segment of the damage.
-    damaged: BTreeMap<ShardId, u64>,
-    /// The segment of damage that affects all shards. It is never repaired.
-    damaged_all: Option<u64>,
+    /// The scan has found damage. The first write must mark or destroy the affected replicas.
+    has_unmarked_damage: bool,
+    /// The position in the end mark, from the first [`Log::mark_end`] on.
+    marked_end: Option<SegmentPosition>,
+    /// A copy of `durable` for the readers.
+    shared_end: Arc<Mutex<SegmentPosition>>,
     written_bytes: u64,
     full: bool,
     preallocating: bool,
@@ -121,6 +124,7 @@ impl<D: Disk> Log<D> {
         self.write_frames(&batch)?;
         let positions = batch.positions;
         self.apply_changes(batch.changes);
+        self.has_unmarked_damage = false;
         self.preallocate_when_half_full();
         Ok(positions)
     }
@@ -149,8 +153,23 @@ impl<D: Disk> Log<D> {
             }
         }
         self.durable = self.head;
+        *self.shared_end.lock() = self.head;
         self.batch_open = false;
+        if self.marked_end.is_some_and(|marked| marked.segment != self.head.segment) {
+            self.mark_end();
+        }
         Ok(())
+    }
+
+    /// Stores outside of the segments how far the log is durable, so that the loss of its end is noticed. Call it a few times a second.
+    pub fn mark_end(&mut self) {
+        // A segment without a frame is not part of the log yet.
+        if self.marked_end != Some(self.durable) && self.durable.offset > segment::HEADER_BYTES {
+            let is_new_segment = self.marked_end.is_none_or(|marked| marked.segment != self.durable.segment);
+            // The log works without the mark, and its own writes report a disk that fails.
+            let _optional = end_mark::store(&self.disk, self.salt, self.durable, is_new_segment);
+            self.marked_end = Some(self.durable);
+        }
     }
 
     /// Fails if a segment was deleted, moved or replaced, alone or with the data directory.
@@ -195,7 +214,7 @@ impl<D: Disk> Log<D> {
         let Some(last) = self.excess_segments().checked_sub(1) else { return Vec::new() };
         let Some(last) = self.sizes.keys().nth(last).copied() else { return Vec::new() };
         let pins = |shard: &ShardIndex| shard.oldest_needed().is_some_and(|segment| segment <= last);
-        self.intact_shards().filter(|(_, shard)| pins(shard)).map(|(id, _)| id).collect()
+        self.shards.iter().filter(|(_, shard)| pins(shard)).map(|(id, _)| *id).collect()
     }
 
     /// The disk with the files of the log.
@@ -205,7 +224,7 @@ impl<D: Disk> Log<D> {
 
     /// A reader that can be used on any thread.
     pub fn reader(&self) -> LogReader<D> {
-        LogReader::new(Arc::clone(&self.files), self.salt)
+        LogReader::new(Arc::clone(&self.files), self.salt, Arc::clone(&self.shared_end))
     }
 
     pub fn stats(&self) -> Stats {

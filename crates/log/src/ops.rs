@@ -30,6 +30,11 @@ pub struct HardState {
     pub commit: u64,
 }
 
+impl HardState {
+    /// The vote of a replica that may have forgotten votes or entries. No segment is reclaimed while a replica has it.
+    pub const UNTRUSTED: u64 = u64::MAX;
+}
+
 /// The position of an entry's data in the log. Valid until its segment is reclaimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {

@@ -5,11 +5,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::disk::{Disk, File};
 use crate::frame::{self, FRAME_HEADER_BYTES, Parsed, Salt};
 use crate::ops::LogPosition;
+use crate::recovery::SegmentPosition;
+
+mod check;
 
 /// The open segments, shared by the log and its readers.
 pub(crate) type SegmentFiles<D> = Arc<RwLock<BTreeMap<u64, Arc<<D as Disk>::File>>>>;
@@ -19,23 +22,33 @@ pub(crate) type SegmentFiles<D> = Arc<RwLock<BTreeMap<u64, Arc<<D as Disk>::File
 pub struct LogReader<D: Disk> {
     files: SegmentFiles<D>,
     salt: u64,
+    /// Everything before it is durable.
+    end: Arc<Mutex<SegmentPosition>>,
 }
 
 impl<D: Disk> Clone for LogReader<D> {
     fn clone(&self) -> Self {
-        Self { files: Arc::clone(&self.files), salt: self.salt }
+        Self { files: Arc::clone(&self.files), salt: self.salt, end: Arc::clone(&self.end) }
     }
 }
 
 impl<D: Disk> LogReader<D> {
-    pub(crate) fn new(files: SegmentFiles<D>, salt: u64) -> Self {
-        Self { files, salt }
+    pub(crate) fn new(files: SegmentFiles<D>, salt: u64, end: Arc<Mutex<SegmentPosition>>) -> Self {
+        Self { files, salt, end }
     }
 
     /// Size of a segment in bytes, or `None` if it has been reclaimed.
     pub fn segment_bytes(&self, number: u64) -> Option<u64> {
         let files = self.files.read();
         files.get(&number)?.len().ok()
+    }
+
+    /// Whether the data directory still has this log.
+    pub fn is_in(&self, disk: &D) -> bool {
+        let newest = self.files.read().last_key_value().map(|(number, file)| (*number, Arc::clone(file)));
+        newest.is_some_and(|(number, file)| {
+            disk.leads_to(&crate::segment::path(number), &file).unwrap_or(false)
+        })
     }
 
     /// Reads the data at a position and verifies its checksums.

@@ -9,12 +9,14 @@ use crate::ops::{Base, HardState, LogPosition};
 /// The contents of a log after it was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recovery {
-    /// Every replica of this node. A damaged one has the state before the damage, for inspection only.
+    /// Every replica of this node. A damaged one has only its committed entries before the damage.
     pub shards: BTreeMap<ShardId, RecoveredShard>,
     /// Destroyed replicas, which must never be created again.
     pub tombstones: BTreeSet<(ShardId, ReplicaId)>,
     /// Durable data that cannot be read any more.
     pub damage: Option<Damage>,
+    /// The content of [`METADATA_COPY`](crate::small_file::METADATA_COPY). Only read after damage.
+    pub metadata_copy: Option<bytes::Bytes>,
     /// Size of the torn tail that was cut, in bytes. It was never durable.
     pub torn_bytes: u64,
     /// Bytes read during the scan.
@@ -46,18 +48,58 @@ pub struct RecoveredEntry {
 /// Durable data that cannot be read any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    pub scope: DamageScope,
     /// The damaged positions, in the order of the log.
     pub positions: Vec<SegmentPosition>,
+    /// The shards that may have lost a vote or an entry, also those without a base.
+    pub shards: BTreeMap<ShardId, Salvage>,
+    /// For a shard of which the log has no trace. `Exact` if the log cannot have had one.
+    pub unseen: Certainty,
 }
 
-/// The shards that damage affects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DamageScope {
-    /// These shards. Empty if only the log's own bookkeeping is damaged, which affects no shard.
-    Shards(BTreeSet<ShardId>),
-    /// Every shard of the node, including shards that the log has lost.
-    All,
+/// What a damaged log still knows about a shard.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Salvage {
+    pub certainty: Certainty,
+    /// The greatest term that was found.
+    pub term: u64,
+    /// The greatest term and index of an entry that was found, readable or not.
+    pub last: (u64, u64),
+    /// The readable entries behind those of the [`RecoveredShard`], by index.
+    pub spare: BTreeMap<u64, SpareEntry>,
+}
+
+/// Whether [`Salvage::term`] and [`Salvage::last`] are at least those that the replica had.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
+)]
+pub enum Certainty {
+    /// Much of the log is gone.
+    #[default]
+    Unknown,
+    /// Yes, unless the newest frames of the shard were in the few blocks that are gone.
+    Likely,
+    Exact,
+}
+
+/// An entry of a damaged log. A frame that is gone may have replaced it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SpareEntry {
+    pub entry: RecoveredEntry,
+    pub link: EntryLink,
+}
+
+/// What is known about the log that an entry belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct EntryLink {
+    pub previous_term: Option<u64>,
+    pub is_committed: bool,
+}
+
+impl EntryLink {
+    /// Whether its entry, of this term, certainly continues a log that ends at the index before it.
+    pub fn continues(self, term: u64, last_term: u64, is_last_committed: bool) -> bool {
+        term == last_term || self.previous_term == Some(last_term) || (self.is_committed && is_last_committed)
+    }
 }
 
 /// A position in the log.
@@ -68,11 +110,8 @@ pub struct SegmentPosition {
 }
 
 impl Damage {
-    /// Whether the shard's replica must stop voting and be replaced.
+    /// Whether the shard's replica must not be trusted.
     pub fn concerns(&self, shard: ShardId) -> bool {
-        match &self.scope {
-            DamageScope::Shards(shards) => shards.contains(&shard),
-            DamageScope::All => true,
-        }
+        self.shards.contains_key(&shard)
     }
 }

@@ -1,23 +1,24 @@
 //! Scans all segments when a log is opened, and distinguishes damage from a torn tail.
 //!
 //! The scan reads frames in order. Where the chain of frames breaks, it looks ahead at everything behind that
-//! position. If a frontier frame there proves that the position had been durable, it is damage: the scan records it
+//! position. If a frontier frame there or the end mark proves that the position had been durable, it is damage: the scan records it
 //! and skips it. Otherwise it is the torn tail of a batch that was never acknowledged, or the end of the log.
 
-use hcube_core::ids::ShardId;
-
-use crate::disk::{Disk, File};
+use crate::disk::{BLOCK_BYTES, Disk, File, read_or_zeros};
 use crate::error::OpenError;
 use crate::frame::{self, ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, FrameKind, Parsed, Salt};
 use crate::ops::LogPosition;
 use crate::recovery::SegmentPosition;
-use crate::segment;
+use crate::{end_mark, segment};
 
+mod partial;
 mod state;
 
-pub(crate) use state::{Affected, ScanState};
+pub(crate) use state::ScanState;
 
 const PAGE_BYTES: usize = 4096;
+/// The chain value of the first frame after an end that was lost.
+const BROKEN_CHAIN: u32 = 1;
 
 /// A segment read into memory.
 pub(crate) struct LoadedSegment {
@@ -26,6 +27,8 @@ pub(crate) struct LoadedSegment {
     pub(crate) raw: Vec<u8>,
     /// The header is valid, and the file has the size that it names.
     pub(crate) intact: bool,
+    /// The starts of the blocks that could not be read.
+    unreadable: Vec<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,9 +97,10 @@ pub(crate) fn scan<D: Disk>(disk: &D, log_salt: u64, numbers: &[u64]) -> Result<
         }
     };
     if scan.state.low < numbers[0] {
-        scan.state.mark_damaged(SegmentPosition { segment: scan.state.low, offset: 0 }, Affected::All);
+        scan.state.start_is_lost();
     }
-    let chain = scan.chain.map_or(0, |[stored, _]| stored);
+    let chain =
+        if end == ScanEnd::Damaged { BROKEN_CHAIN } else { scan.chain.map_or(0, |[stored, _]| stored) };
     Ok(Scanned { state: scan.state, end, chain, idle_marked: scan.idle_marked, bytes: scan.bytes })
 }
 
@@ -106,10 +110,10 @@ pub(crate) fn load<D: Disk>(disk: &D, log_salt: u64, number: u64) -> Result<Load
     // The log never writes a file larger than an offset can address.
     let read = usize::try_from(length.min(segment::BYTES_MAX)).unwrap_or(usize::MAX);
     let mut raw = segment::blank(read);
-    file.read_exact_at(&mut raw, 0)?;
+    let unreadable = read_or_zeros(&file, &mut raw, 0)?;
     let header = segment::decode_header(&raw, number)?;
     let intact = header.is_some_and(|header| header.bytes == length);
-    Ok(LoadedSegment { number, salt: Salt::new(log_salt, number), raw, intact })
+    Ok(LoadedSegment { number, salt: Salt::new(log_salt, number), raw, intact, unreadable })
 }
 
 impl LoadedSegment {
@@ -152,7 +156,7 @@ impl<D: Disk> Scan<'_, D> {
     fn step(&mut self) -> Result<Option<ScanEnd>, OpenError> {
         match frame::parse(&self.current.raw, self.current.salt, self.offset) {
             Parsed::Valid(header, crc) if self.is_chained(&header) => {
-                self.apply_frame(&header, [crc, crc])?;
+                self.apply_frame(&header, [crc, crc], true)?;
                 Ok(None)
             }
             Parsed::Blank => {
@@ -175,18 +179,21 @@ impl<D: Disk> Scan<'_, D> {
     }
 
     /// Applies the frame at the current position and moves behind it.
-    fn apply_frame(&mut self, header: &FrameHeader, chain: [u32; 2]) -> Result<(), OpenError> {
+    fn apply_frame(
+        &mut self,
+        header: &FrameHeader,
+        chain: [u32; 2],
+        is_intact: bool,
+    ) -> Result<(), OpenError> {
         let SegmentPosition { segment, offset } = self.position();
         let kind = header.kind().ok_or(OpenError::FrameKind { segment, offset, kind: header.kind })?;
         let payload_at = self.offset as usize + FRAME_HEADER_BYTES;
         let payload = &self.current.raw[payload_at..payload_at + header.length as usize];
         let data_offset = u32::try_from(payload_at).expect("a segment has less than 4 GiB");
         let position = LogPosition { segment, offset: data_offset, length: header.length };
-        self.state.apply(kind, header, payload, position).map_err(|source| OpenError::Malformed {
-            segment,
-            offset,
-            source,
-        })?;
+        self.state
+            .apply(kind, header, is_intact.then_some(payload), position)
+            .map_err(|source| OpenError::Malformed { segment, offset, source })?;
         self.idle_marked = kind == FrameKind::Frontier;
         self.advance(header, chain);
         Ok(())
@@ -203,7 +210,8 @@ impl<D: Disk> Scan<'_, D> {
         let next = load(self.disk, self.log_salt, *next)?;
         let first = next.raw.get(segment::HEADER_BYTES as usize..).and_then(<[u8]>::first_chunk);
         let header = first.and_then(|raw| frame::parse_header(raw, next.salt, segment::HEADER_BYTES));
-        let continues = header.is_some_and(|header| self.is_chained(&header));
+        // Before any frame, only the very first one of the log may follow.
+        let continues = header.is_some_and(|header| self.chain.unwrap_or_default().contains(&header.chain));
         if continues {
             self.enter(self.at + 1, next);
         }
@@ -220,8 +228,7 @@ impl<D: Disk> Scan<'_, D> {
     /// is never a torn write.
     fn check_header(&mut self) {
         if !self.current.intact {
-            let affected = if self.current.is_blank() { Affected::Log } else { Affected::All };
-            self.state.mark_damaged(SegmentPosition { segment: self.current.number, offset: 0 }, affected);
+            self.state.damaged.push(SegmentPosition { segment: self.current.number, offset: 0 });
         }
     }
 
@@ -240,32 +247,36 @@ impl<D: Disk> Scan<'_, D> {
         }
         match parsed {
             Parsed::BadPayload(header, stored, computed) if self.is_chained(&header) => {
-                self.skip_damaged(&header, [stored, computed])?;
+                self.state.damaged.push(position);
+                // Without a payload all data is in the header, so only the frame CRC can be damaged.
+                self.apply_frame(&header, [stored, computed], header.length == 0)?;
                 Ok(None)
             }
             // Only the unused rest of the segment is damaged: no frame is missing.
             _ if self.chain.is_some() && self.continue_in_next()? => {
-                self.state.mark_damaged(position, Affected::Log);
+                self.state.damaged.push(position);
                 Ok(None)
             }
-            _ => {
-                self.state.mark_damaged(position, Affected::All);
-                self.chain = None;
-                Ok(if self.skip_to_next_valid()? { None } else { Some(ScanEnd::Damaged) })
-            }
+            _ => self.skip_gap(position),
         }
     }
 
-    /// Skips a damaged frame whose header is valid.
-    fn skip_damaged(&mut self, header: &FrameHeader, chain: [u32; 2]) -> Result<(), OpenError> {
-        if header.length == 0 {
-            // Without a payload all data is in the header, so only the frame CRC can be damaged.
-            self.state.mark_damaged(self.position(), Affected::Log);
-            return self.apply_frame(header, chain);
-        }
-        self.state.mark_damaged(self.position(), Affected::Shard(ShardId(header.shard)));
-        self.advance(header, chain);
-        Ok(())
+    /// Skips frames of unknown shards.
+    fn skip_gap(&mut self, from: SegmentPosition) -> Result<Option<ScanEnd>, OpenError> {
+        let rest = self.current.intact.then(|| self.current.raw.len() as u64 - u64::from(from.offset));
+        self.chain = None;
+        let continues = self.skip_to_next_valid()?;
+        let bytes = match (
+            frame::parse(&self.current.raw, self.current.salt, self.offset),
+            self.current.number - from.segment,
+        ) {
+            (Parsed::Valid(header, _), _) if header.chain == BROKEN_CHAIN => None,
+            (Parsed::Valid(..), 0) => Some(u64::from(self.offset - from.offset)),
+            (Parsed::Valid(..), 1) => rest.map(|rest| rest + u64::from(self.offset)),
+            _ => None,
+        };
+        self.state.gap(from, bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX));
+        Ok((!continues).then_some(ScanEnd::Damaged))
     }
 
     /// Moves to the next valid frame from here on, in this segment or a later one.
@@ -283,14 +294,15 @@ impl<D: Disk> Scan<'_, D> {
     }
 
     fn lookahead(&mut self) -> Result<Lookahead, OpenError> {
-        let mut lookahead = Lookahead::default();
+        let marked = end_mark::load(self.disk, self.log_salt);
+        let mut lookahead = Lookahead { durable: marked, ends: Vec::new() };
         lookahead.scan_segment(&self.current, self.offset);
         let mut before = self.current.number;
         for number in &self.numbers[self.at + 1..] {
             let segment = load(self.disk, self.log_salt, *number)?;
             self.bytes += segment.raw.len() as u64;
             lookahead.scan_segment(&segment, segment::HEADER_BYTES);
-            if before + 1 != *number && !segment.is_blank() {
+            if before + 1 != *number && (marked.is_none() || !segment.is_blank()) {
                 // Segments are created and deleted in order, so a missing number is damage.
                 lookahead.raise(SegmentPosition { segment: before + 1, offset: u32::MAX });
             }
@@ -302,9 +314,6 @@ impl<D: Disk> Scan<'_, D> {
 
 impl Lookahead {
     fn scan_segment(&mut self, segment: &LoadedSegment, offset: u32) {
-        if !segment.intact && !segment.is_blank() {
-            self.raise(SegmentPosition { segment: segment.number, offset: u32::MAX });
-        }
         let mut end = u64::from(offset);
         for (at, header, valid) in segment.frames_from(offset) {
             end = end.max(u64::from(at) + header.frame_bytes() as u64);
@@ -314,6 +323,14 @@ impl Lookahead {
             {
                 self.raise(position);
             }
+        }
+        // A file that was cut has lost nothing if zeros still follow its last frame.
+        let next = segment.raw.get(end as usize..).and_then(<[u8]>::first_chunk);
+        let is_cut = !segment.intact && next != Some(&[0; FRAME_HEADER_BYTES]);
+        let hides_end =
+            |block: &u64| *block < end + FRAME_HEADER_BYTES as u64 && end <= block + BLOCK_BYTES as u64;
+        if (is_cut || segment.unreadable.iter().any(hides_end)) && !segment.is_blank() {
+            self.raise(SegmentPosition { segment: segment.number, offset: u32::MAX });
         }
         self.ends.push((segment.number, end.min(segment.raw.len() as u64)));
     }
@@ -325,6 +342,8 @@ impl Lookahead {
 
 #[cfg(test)]
 mod tests {
+    use hcube_core::ids::ShardId;
+
     use super::*;
     use crate::disk::faulty::FaultyDisk;
 

@@ -103,12 +103,25 @@ pub enum SortedError {
         /// Offset of the damaged part.
         at: u64,
     },
+    #[error("records are missing: sorted file {id} lacks offset {offset}")]
+    Missing { id: SortedFileId, offset: u64 },
     /// The file is intact, but differs from the one that the base refers to.
     #[error("sorted file {id} differs from the one that the log refers to")]
     Other { id: SortedFileId },
     /// The checksums are valid, but the content is not.
     #[error("sorted file {id} is malformed: {source}")]
     Malformed { id: SortedFileId, source: DecodeError },
+}
+
+impl SortedError {
+    /// Whether the file is at fault, and not this process.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => crate::disk::is_damage(source),
+            Self::Version { .. } => false,
+            Self::Damaged { .. } | Self::Missing { .. } | Self::Other { .. } | Self::Malformed { .. } => true,
+        }
+    }
 }
 
 impl fmt::Display for SortedFileId {
@@ -121,8 +134,9 @@ impl fmt::Display for SortedFileId {
 ///
 /// Readers that have it open can continue, but report damage once the log reuses one of its segments.
 pub fn remove_sorted<D: Disk>(disk: &D, id: SortedFileId) -> io::Result<()> {
+    let was_complete = disk.exists(&id.path())?;
     remove_if_exists(disk, &id.path())?;
-    match write::remove_index(disk, id) {
+    match write::remove_index(disk, id, was_complete) {
         // The directory does not exist.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -139,7 +153,7 @@ pub(crate) fn files_pinning_below<D: Disk>(disk: &D, end: u64) -> io::Result<BTr
 /// Lists sorted files that are not in `referenced`: a crash between writing a file and its base leaves them behind.
 /// Also removes unfinished files, and pinned segments without an index.
 ///
-/// Call it with the files of every recovered shard, and not if the log is damaged.
+/// Call it with the files of every recovered shard.
 pub fn list_orphans<D: Disk>(disk: &D, referenced: &BTreeSet<SortedFileId>) -> io::Result<Vec<SortedFileId>> {
     let names = list_or_empty(disk, DIR)?;
     let files: BTreeSet<_> =

@@ -71,6 +71,9 @@ fn times(sim: &Simulation, at: usize) -> Option<String> {
 fn holdings(sim: &Simulation, node: NodeId, meta: &Meta) -> Vec<String> {
     let Some(at) = sim.machine_of_node(node) else { return vec![format!("node {node} has no machine")] };
     let Some(peer) = sim.machines[at].peer() else { return vec![format!("node {node} is down")] };
+    if sim.machines[at].is_injured {
+        return vec![format!("node {node} is not repaired: {:?}", peer.status().damage)];
+    }
     if peer.meta().epoch != meta.epoch {
         return vec![format!(
             "node {node} has metadata epoch {} instead of {}",

@@ -35,6 +35,8 @@ pub struct EventCounters {
     pub sync_errors: u64,
     /// Damaged replicas that had to be replaced.
     pub damaged: u64,
+    /// Injured disks that became whole again.
+    pub repairs: u64,
     /// Starts that were correctly refused.
     pub refused_starts: u64,
     /// Frames from processes that are not members.

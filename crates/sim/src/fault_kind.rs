@@ -21,8 +21,8 @@ pub enum FaultKind {
     FullDisk,
     /// A sync fails, and the process exits.
     SyncError,
-    /// A bit of durable data flips.
-    BitFlip,
+    /// A file gets a flipped bit, zeros or a read error, or is cut or deleted.
+    Damage,
     /// A disk is wiped, and the peer is replaced.
     WipedDisk,
     /// A disk is removed and the peer is replaced. The old disk may be started again later.
@@ -51,7 +51,7 @@ impl FaultKind {
         Self::SlowDisk,
         Self::FullDisk,
         Self::SyncError,
-        Self::BitFlip,
+        Self::Damage,
         Self::WipedDisk,
         Self::RemovedDisk,
         Self::ZombiePeer,
@@ -73,7 +73,7 @@ impl FaultKind {
             Self::SlowDisk => "slow disks",
             Self::FullDisk => "full disks",
             Self::SyncError => "failed syncs",
-            Self::BitFlip => "bit flips",
+            Self::Damage => "damaged files",
             Self::WipedDisk => "wiped disks",
             Self::RemovedDisk => "removed disks",
             Self::ZombiePeer => "zombie peers",
@@ -90,7 +90,7 @@ impl FaultKind {
             Self::Crash => 16,
             Self::PowerOutage | Self::Pause | Self::SlowDisk | Self::FullDisk => 4,
             Self::OneWayPartition | Self::TwoWayPartition | Self::Isolation | Self::SyncError => 6,
-            Self::BitFlip => 6,
+            Self::Damage => 6,
             Self::WipedDisk | Self::RemovedDisk | Self::ZombiePeer | Self::ClockJump => 3,
             Self::RemovedDiskRestarted | Self::NewAddress => 5,
             Self::NewAddresses => 2,

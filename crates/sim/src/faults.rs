@@ -1,6 +1,7 @@
 //! Injects faults into the simulation and ends them.
 
 mod flip;
+pub(crate) mod injury;
 
 use crate::admin::Administrator;
 use crate::fault_kind::FaultKind;
@@ -58,7 +59,16 @@ fn inject_fault(sim: &mut Simulation, admin: &mut Administrator, fault: FaultKin
             fill(sim, at, room);
         }
         FaultKind::SyncError => sim.machines[at].disk.fail_next_sync(),
-        FaultKind::BitFlip => return flip::flip(sim, admin, at),
+        FaultKind::Damage => {
+            let is_old = sim.machines[at]
+                .peer()
+                .is_some_and(|peer| peer.meta().feature_level < hcube_core::feature::REPAIR);
+            return if is_old && !sim.machines[at].is_injured {
+                flip::flip(sim, admin, at)
+            } else {
+                injury::injure(sim, at)
+            };
+        }
         FaultKind::WipedDisk | FaultKind::RemovedDisk | FaultKind::ZombiePeer => {
             return lose_disk(sim, admin, at, fault);
         }

@@ -52,6 +52,7 @@ impl InjectedBug {
                     | F::ReplacedLeaderServesCompacted
                     | F::TombstoneWaitNotRestarted
                     | F::HoleNotCut
+                    | F::RepairIgnoresMarks
                     | F::SkipPassesRecord
                     | F::PinnedSegmentsNotErased
             )
@@ -94,6 +95,15 @@ impl InjectedBug {
                     | F::OverloadIgnored
                     | F::StalledEntriesAcknowledged
             )
+        )
+    }
+
+    /// Whether the bug shows best when all replicas are damaged.
+    pub fn needs_damage(self) -> bool {
+        use Failpoint as F;
+        matches!(
+            self.failpoint(),
+            Some(F::UntrustedReplicaVotes | F::RepairSkipsBatch | F::LostAfterOneReplica | F::DamagedLogKept)
         )
     }
 

@@ -27,4 +27,4 @@ pub use balancing::run_balanced;
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
 pub use report::{CompactionReport, RunReport, TransactionReport};
-pub use scenario::{Scenario, run, run_compacted, run_transactional, run_with_ill_peer};
+pub use scenario::{Scenario, run, run_compacted, run_damaged, run_transactional, run_with_ill_peer};

@@ -14,7 +14,7 @@ use hcube_coordinator::Coordinator;
 use hcube_core::feature;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId};
 use hcube_core::meta::{MemberAddresses, Meta};
-use hcube_log::disk::faulty::FaultyDisk;
+use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
 use hcube_log::{HardState, Log, LogPosition, Op, OpenError, Recovery, WriteError};
 use hcube_storage::Storage;
@@ -118,6 +118,9 @@ pub(crate) struct Machine {
     pub corrupted: bool,
     /// Replicas whose data on the disk is damaged.
     pub damaged: BTreeSet<ReplicaId>,
+    /// The disk has damage that its peer must repair.
+    pub is_injured: bool,
+    pub was_injured: bool,
     /// The process refuses to start from this disk. The peer must be replaced.
     pub refused: bool,
 }
@@ -144,6 +147,8 @@ impl Machine {
             wiped: false,
             corrupted: false,
             damaged: BTreeSet::new(),
+            is_injured: false,
+            was_injured: false,
             refused: false,
         }
     }
@@ -215,7 +220,8 @@ impl Machine {
     ) -> StartResult {
         assert!(self.is_off(), "two processes on one disk");
         self.boot_id += 1;
-        let identity = match DiskIdentity::load(&self.disk) {
+        let identity = match hcube_storage::load_identity(&self.disk) {
+            Err(hcube_log::identity::IdentityError::Io(error)) => return start_failure(&error),
             Ok(Some(identity)) => identity,
             Ok(None) => return StartResult::Refused("the disk has no identity".to_owned()),
             Err(error) => return StartResult::Refused(error.to_string()),
@@ -253,11 +259,12 @@ impl Machine {
         let mut peer = Peer::start(config, node, &recovery, read, now, seed)
             .map_err(|error| StartResult::Refused(error.to_string()))?;
         peer.set_addresses(self.member_addresses(node));
-        hcube_storage::remove_orphans(&self.disk, &recovery).map_err(|error| start_failure(&error))?;
+
         // The batches in the simulation are small.
         let storage = Storage::new(self.disk.clone(), log.reader())
             .with_min_pinned_batch_bytes(1)
             .with_key_map(hcube_core::key::KeyHasher::default(), KEY_MAP_BYTES);
+        storage.remove_orphans(&recovery).map_err(|error| start_failure(&error))?;
         let durable = recovery.shards.iter().map(|(shard, found)| (*shard, found.hard_state)).collect();
         let process = Process {
             peer,
@@ -285,6 +292,12 @@ impl Machine {
         Ok((process, recovery))
     }
 
+    pub fn injure(&mut self, path: &str, injury: &FileInjury) {
+        self.disk.injure(path, injury);
+        self.is_injured = true;
+        self.was_injured = true;
+    }
+
     /// Ends the process. The operating system still has its writes.
     pub fn end(&mut self) {
         self.state = MachineState::Off;
@@ -304,9 +317,10 @@ pub(crate) fn address(purpose: &str, disk: Incarnation, number: u64) -> String {
     format!("{purpose}-{disk}:{number}")
 }
 
-/// The simulated disk reports a failed sync as `ErrorKind::Other`. Other I/O errors must not occur.
+/// The simulated disk reports a failed sync as `ErrorKind::Other`. A start after damage needs space. Other I/O errors
+/// must not occur.
 fn start_failure(error: &io::Error) -> StartResult {
-    if error.kind() == io::ErrorKind::Other {
+    if error.kind() == io::ErrorKind::Other || hcube_log::disk::is_full(error) {
         StartResult::SyncFailed
     } else {
         StartResult::Refused(error.to_string())
@@ -342,6 +356,7 @@ impl Process {
 
     /// Does the maintenance work of the log thread.
     pub fn maintain_log(&mut self, reclaimed: &mut u64) -> Result<(), WriteError> {
+        self.log.mark_end();
         if self.log.stats().reclaimable_segments > 0 {
             match self.log.reclaim() {
                 Ok(segments) => *reclaimed += segments as u64,

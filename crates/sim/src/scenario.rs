@@ -2,6 +2,7 @@
 
 mod absence;
 mod compacted;
+mod damaged;
 mod ill_peer;
 mod single_topic;
 mod transactional;
@@ -27,6 +28,7 @@ use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
 pub use compacted::run_compacted;
+pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;
 pub use transactional::run_transactional;
 
@@ -120,6 +122,7 @@ fn simulation(scenario: &Scenario, adjust: impl FnOnce(&mut SimulationConfig)) -
             slot_state_bytes_max: SLOT_STATE_BYTES_MAX,
             fetch_bytes: 4 << 10,
             retention_ticks: 10,
+            scrub_interval_ms: 6_000,
             full_disk_publish_bytes: 16 << 10,
             ..Config::default()
         },

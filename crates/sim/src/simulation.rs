@@ -100,6 +100,8 @@ pub(crate) struct Simulation {
     pub keeps_pinned_segments: bool,
     /// The machine whose writes do not complete.
     pub hung_disk: Option<usize>,
+    /// Whether all copies of some records were damaged on purpose.
+    pub expects_loss: bool,
     /// The responses to watches.
     pub watched: Vec<(RequestId, Vec<LocalRecords>)>,
     /// How often each machine sent each batch to each node.
@@ -133,6 +135,7 @@ impl Simulation {
             replies: BTreeMap::new(),
             keeps_pinned_segments: false,
             hung_disk: None,
+            expects_loss: false,
             watched: Vec::new(),
             #[cfg(test)]
             sent_batches: BTreeMap::new(),
@@ -375,6 +378,7 @@ impl Simulation {
         {
             self.check_full_disk(at);
         }
+        self.watch_repairs(at);
         self.handle_event(at, Event::Tick);
         let Some(process) = self.machines[at].process_mut() else { return };
         process.ticks += 1;

@@ -121,7 +121,7 @@ fn acknowledged_records_survive_all_faults() {
     for (name, count) in kinds {
         assert!(count > 0, "there were no {name}");
     }
-    let happened: [(&str, Count); 28] = [
+    let happened: [(&str, Count); 29] = [
         ("batches in Kafka's format", |r| r.kafka_batches),
         ("pipelined batches", |r| r.pipelined),
         ("flushes", |r| r.events.flushes),
@@ -132,6 +132,7 @@ fn acknowledged_records_survive_all_faults() {
         ("fetches", |r| r.events.fetches),
         ("failed syncs", |r| r.events.sync_errors),
         ("damaged replicas", |r| r.events.damaged),
+        ("repaired disks", |r| r.events.repairs),
         ("refused starts", |r| r.events.refused_starts),
         ("refused frames", |r| r.events.refused_frames),
         ("invitations", |r| r.events.invitations),
@@ -203,6 +204,12 @@ fn transactions_are_atomic_under_all_faults() {
 fn ill_peers_are_taken_out_of_the_way() {
     let delays = run_all(seeds().div_ceil(10), hcube_sim::run_with_ill_peer);
     println!("ill peers: {} seeds", delays.len());
+}
+
+#[test]
+fn replicas_that_are_all_damaged_repair_each_other() {
+    let repairs = run_all(seeds().div_ceil(4), hcube_sim::run_damaged);
+    assert_all_happened("damage", repairs.len(), &[("repaired disks", repairs.iter().sum())]);
 }
 
 #[test]

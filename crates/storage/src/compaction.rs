@@ -14,8 +14,8 @@ use hcube_log::SortedFileMeta;
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{Row, SortedWriter};
 
+use crate::Storage;
 use crate::key_map::KeyMap;
-use crate::{Storage, cut_hole};
 
 /// The memory for the map of keys by default: 1.25 million of them.
 pub const KEY_MAP_BYTES: usize = 32 << 20;
@@ -152,7 +152,7 @@ impl<D: Disk> Storage<D> {
         // Whether a record of each chunk stays. Those without a key always do.
         let mut stays = vec![false; dirty.len()];
         for ((chunk, file), stays) in dirty.iter().zip(&mut stays) {
-            for row in self.batches(step, chunk.first.max(offsets.start)..chunk.end, file, chunk)? {
+            for row in self.batches(step, chunk.first.max(offsets.start)..chunk.end, file, chunk) {
                 let (row, batch) = row?;
                 if row.base_offset >= offsets.end {
                     break;
@@ -258,7 +258,7 @@ impl<D: Disk> Storage<D> {
         throttle: &mut impl FnMut(u64) -> bool,
     ) -> io::Result<Option<u64>> {
         let mut holes = chunk.end - chunk.first;
-        for row in self.batches(step, chunk.first..chunk.end, file, chunk)? {
+        for row in self.batches(step, chunk.first..chunk.end, file, chunk) {
             let (row, batch) = row?;
             proceed(throttle(0))?;
             if filter.survivors(&row, &batch)?.is_some() {
@@ -276,7 +276,7 @@ impl<D: Disk> Storage<D> {
         (chunk, file): (&Chunk, &SortedFileMeta),
         out: &mut ChunkWriter<'_, D>,
     ) -> io::Result<()> {
-        for row in self.batches(step, chunk.first..chunk.end, file, chunk)? {
+        for row in self.batches(step, chunk.first..chunk.end, file, chunk) {
             let (row, batch) = row?;
             let batch = match filter.survivors(&row, &batch)? {
                 Some(deltas) if !deltas.is_empty() && step.may_split => {
@@ -310,39 +310,20 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// The rows of a chunk with these offsets. A missing row is an error, because it must not become a hole.
+    /// The rows of a chunk with these offsets.  
     fn batches(
         &self,
         step: &CompactionStep,
         offsets: Range<u64>,
         file: &SortedFileMeta,
         chunk: &Chunk,
-    ) -> io::Result<impl Iterator<Item = io::Result<(Row, Batch)>> + use<D>> {
-        let (topic, partition) = step.partition;
-        let mut rows =
-            self.files.open(file).map_err(io::Error::other)?.range(topic, partition, offsets.clone());
-        let (mut next, newest_ms, id) = (offsets.start, chunk.timestamp_ms, file.id);
-        Ok(std::iter::from_fn(move || {
-            let expected = Some(next).filter(|next| *next < offsets.end)?;
-            next = u64::MAX;
-            let row = match rows.next().map(|row| row.map(|row| cut_hole(row, &offsets))) {
-                Some(Ok(row)) if row.base_offset <= expected => {
-                    Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }
-                }
-                Some(Err(error)) => return Some(Err(io::Error::other(error))),
-                _ => {
-                    return Some(Err(io::Error::other(format!(
-                        "records are missing: sorted file {id} lacks offset {expected}"
-                    ))));
-                }
-            };
-            next = row.end_offset();
-            Some(
-                Batch::parse_stored(row.batch.clone())
-                    .map_err(|error| damaged(&row, &error))
-                    .map(|batch| (row, batch)),
-            )
-        }))
+    ) -> impl Iterator<Item = io::Result<(Row, Batch)>> {
+        self.file_rows(file, step.partition, offsets, chunk.timestamp_ms).map(|row| {
+            let row = row.map_err(io::Error::other)?;
+            Batch::parse_stored(row.batch.clone())
+                .map_err(|error| damaged(&row, &error))
+                .map(|batch| (row, batch))
+        })
     }
 }
 

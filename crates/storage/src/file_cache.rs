@@ -34,7 +34,7 @@ impl<D: Disk> FileCache<D> {
         Self { disk, state: Mutex::new(CacheState { files: BTreeMap::new(), time: 0, removals: 0 }) }
     }
 
-    pub fn open(&self, meta: &SortedFileMeta) -> Result<SortedFile<D>, ReadError> {
+    pub fn open(&self, meta: &SortedFileMeta) -> Result<SortedFile<D>, SortedError> {
         let removals = {
             let mut state = self.lock();
             if let Some(file) = state.get(meta) {
@@ -43,7 +43,9 @@ impl<D: Disk> FileCache<D> {
             state.removals
         };
         // Open the file without the lock: reading a long footer must not block other readers.
-        let file = SortedFile::open(&self.disk, *meta).map_err(|error| read_error(&error))?;
+        let file = SortedFile::open(&self.disk, *meta).or_else(|error| {
+            if error.is_damage() { SortedFile::salvage(&self.disk, *meta) } else { Err(error) }
+        })?;
         let mut state = self.lock();
         // If a file was removed in the meantime, it may be this one. Caching it would keep its descriptors open.
         if state.removals == removals {

@@ -8,6 +8,7 @@ mod compaction;
 mod file_cache;
 mod key_map;
 mod pinned;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hcube_broker::command::{PartitionId, batch_of};
+use hcube_broker::damage::{DiskPart, FailedRead};
 use hcube_broker::request::StoredBatch;
 use hcube_broker::{BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState};
 use hcube_consensus::Fetch;
@@ -24,29 +26,14 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::key::KeyHasher;
 use hcube_core::record::{Batch, BatchError, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
-use hcube_log::sorted::{self, Row, SortedWriter};
+use hcube_log::sorted::{self, Row, SortedError, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
 use parking_lot::{Mutex, MutexGuard};
 
 pub use compaction::KEY_MAP_BYTES;
 use file_cache::{FileCache, read_error};
 use pinned::PinnedSegments;
-
-/// Deletes sorted files that no shard refers to, and returns them. Run it at startup.
-///
-/// Files of damaged shards remain. The peer deletes them after it has durably destroyed the replica.
-///
-/// # Errors
-/// If the disk fails.
-pub fn remove_orphans<D: Disk>(disk: &D, recovery: &Recovery) -> io::Result<Vec<SortedFileId>> {
-    let files = recovery.shards.values().flat_map(|shard| &shard.base.files);
-    let referenced: BTreeSet<SortedFileId> = files.map(|file| file.id).collect();
-    let orphans = sorted::list_orphans(disk, &referenced)?;
-    for orphan in &orphans {
-        sorted::remove_sorted(disk, *orphan)?;
-    }
-    Ok(orphans)
-}
+pub use repair::load_identity;
 
 /// The log and the sorted files of one disk.
 #[derive(Debug)]
@@ -64,6 +51,9 @@ pub struct Storage<D: Disk> {
     key_map_bytes: usize,
     /// The keys of the compaction in progress, between its steps.
     mapped: Mutex<Option<compaction::Mapped>>,
+    failed_reads: Mutex<BTreeSet<FailedRead>>,
+    /// Kept until the log is repaired.
+    orphans: Mutex<Vec<SortedFileId>>,
 }
 
 impl<D: Disk> Storage<D> {
@@ -79,6 +69,8 @@ impl<D: Disk> Storage<D> {
             hasher: KeyHasher::default(),
             key_map_bytes: KEY_MAP_BYTES,
             mapped: Mutex::default(),
+            failed_reads: Mutex::default(),
+            orphans: Mutex::default(),
         }
     }
 
@@ -101,6 +93,22 @@ impl<D: Disk> Storage<D> {
         self
     }
 
+    /// Deletes sorted files that no shard refers to, and returns them. Run it at startup.
+    ///
+    /// A damaged log may have lost its references. Then the files remain until it is repaired.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn remove_orphans(&self, recovery: &Recovery) -> io::Result<Vec<SortedFileId>> {
+        let files = recovery.shards.values().flat_map(|shard| &shard.base.files);
+        let mut orphans = sorted::list_orphans(&self.disk, &files.map(|file| file.id).collect())?;
+        if recovery.damage.is_some() {
+            self.orphans.lock().append(&mut orphans);
+        }
+        self.remove(&orphans)?;
+        Ok(orphans)
+    }
+
     /// Reads the batches of a plan in order. The checksum of a row or log entry verifies what comes from the disk. That of a
     /// batch is left to those who decode it.
     ///
@@ -108,15 +116,22 @@ impl<D: Disk> Storage<D> {
     /// [`ReadError::Gone`] if batches were moved or deleted since the plan was made, [`ReadError::Failed`] if they are
     /// damaged.
     pub fn read(&self, plan: &ReadPlan) -> Result<Vec<StoredBatch>, ReadError> {
-        let mut result =
-            ReadResult { plan, batches: Vec::new(), bytes: 0, records: 0, next: None, last_hole: None };
+        let mut result = ReadResult {
+            plan,
+            batches: Vec::new(),
+            bytes: 0,
+            records: 0,
+            next: None,
+            passed: 0,
+            last_hole: None,
+        };
         for source in &plan.sources {
             let has_more = match source {
                 BatchSource::Memory(batch) => result.push(batch.clone())?,
                 // Skip old batches without reading them.
                 BatchSource::Log { timestamp_ms, .. } if result.skips(*timestamp_ms) => true,
                 BatchSource::Log { base_offset, timestamp_ms, position } => {
-                    let batch = self.batch_at(*position)?;
+                    let batch = self.batch_at(*position, (plan.partition, *base_offset))?;
                     result.push(StoredBatch {
                         base_offset: *base_offset,
                         timestamp_ms: *timestamp_ms,
@@ -136,7 +151,7 @@ impl<D: Disk> Storage<D> {
 
     /// Reads log entries for a follower. Returns `None` if one of them cannot be read.
     pub fn fetch(&self, fetch: &Fetch) -> Option<Vec<Bytes>> {
-        fetch.positions.iter().map(|position| self.reader.read(*position).ok()).collect()
+        fetch.positions.iter().map(|position| self.entry_at(*position, None).ok()).collect()
     }
 
     /// Writes the records of a flush to a durable sorted file and encodes the state. Where possible, the file only
@@ -210,10 +225,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// The batches of an input, with their log positions if they are in the log.
-    fn rows(
-        &self,
-        input: &FlushInput,
-    ) -> impl Iterator<Item = io::Result<(Row, Option<LogPosition>)>> + use<D> {
+    fn rows(&self, input: &FlushInput) -> impl Iterator<Item = io::Result<(Row, Option<LogPosition>)>> {
         let (topic, partition) = input.partition;
         let single_row = |batch: Result<StoredBatch, ReadError>, position| {
             let row = batch.and_then(|StoredBatch { base_offset, timestamp_ms, batch }| {
@@ -227,22 +239,19 @@ impl<D: Disk> Storage<D> {
             BatchSource::Log { base_offset, timestamp_ms, position } => {
                 let stored =
                     |batch| StoredBatch { base_offset: *base_offset, timestamp_ms: *timestamp_ms, batch };
-                (single_row(self.batch_at(*position).map(stored), Some(*position)), None)
-            }
-            BatchSource::File { file, end, newest_ms } => match self.files.open(file) {
-                Ok(open) => (
+                (
+                    single_row(
+                        self.batch_at(*position, (input.partition, *base_offset)).map(stored),
+                        Some(*position),
+                    ),
                     None,
-                    Some((open.range(topic, partition, input.first..*end), input.first..*end, *newest_ms)),
-                ),
-                Err(error) => (Some(Err(io::Error::other(error))), None),
-            },
+                )
+            }
+            BatchSource::File { file, end, newest_ms } => {
+                (None, Some(self.file_rows(file, input.partition, input.first..*end, *newest_ms)))
+            }
         };
-        let many = many.into_iter().flat_map(|(rows, offsets, newest_ms)| {
-            rows.map(move |row| {
-                let row = cut_hole(row.map_err(io::Error::other)?, &offsets);
-                Ok((Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, None))
-            })
-        });
+        let many = many.into_iter().flatten().map(|row| Ok((row.map_err(io::Error::other)?, None)));
         one.into_iter().chain(many)
     }
 
@@ -312,7 +321,7 @@ impl<D: Disk> Storage<D> {
     /// Deletes sorted files. Continues after errors, and ignores missing files.
     ///
     /// # Errors
-    /// The first error. [`remove_orphans`] deletes the remaining files at the next start.
+    /// The first error. [`Storage::remove_orphans`] deletes the remaining files at the next start.
     pub fn remove(&self, files: &[SortedFileId]) -> io::Result<()> {
         let mut result = Ok(());
         for id in files {
@@ -335,35 +344,69 @@ impl<D: Disk> Storage<D> {
         end: u64,
         newest_ms: u64,
     ) -> Result<bool, ReadError> {
-        let open = self.files.open(file)?;
         let ReadPlan { partition: (topic, partition), from, timestamp_ms, .. } = *result.plan;
-        let mut from = result.next.unwrap_or_default().max(from);
-        if result.skips(0) {
-            match open.find_timestamp(topic, partition, timestamp_ms).map_err(|error| read_error(&error))? {
-                Some(first) => from = from.max(first),
-                None => return Ok(true),
-            }
+        let mut from = result.next.unwrap_or(result.passed).max(from);
+        if result.skips(0)
+            && let Ok(open) = self.files.open(file)
+        {
+            let found =
+                open.find_timestamp(topic, partition, timestamp_ms).map_err(|error| read_error(&error))?;
+            // A damaged file may end early.
+            let stored_end = open.partitions().get(&(topic, partition)).map(|range| range.end_offset);
+            from = from.max(found.or(stored_end).unwrap_or(0));
         }
-        for row in open.range(topic, partition, from..end) {
-            let row = cut_hole(row.map_err(|error| read_error(&error))?, &(from..end));
-            from = row.end_offset();
-            let Row { base_offset, batch, .. } = row;
-            let timestamp_ms = row.timestamp_ms.min(newest_ms);
+        for row in self.file_rows(file, (topic, partition), from..end, newest_ms) {
+            let Row { base_offset, timestamp_ms, batch, .. } = row.map_err(|error| read_error(&error))?;
             if !result.push(StoredBatch { base_offset, timestamp_ms, batch })? {
                 return Ok(false);
             }
         }
-        if from < end {
-            return Err(ReadError::Failed(format!(
-                "records are missing: sorted file {} ends at offset {from} instead of {end}",
-                file.id
-            )));
-        }
+        result.passed = end;
         Ok(true)
     }
 
-    fn batch_at(&self, position: LogPosition) -> Result<Bytes, ReadError> {
-        let entry = self.reader.read(position).map_err(|error| match error.kind() {
+    /// The rows with these offsets. A missing row is an error, and the first error is the last item.
+    fn file_rows(
+        &self,
+        file: &SortedFileMeta,
+        partition: PartitionId,
+        offsets: Range<u64>,
+        newest_ms: u64,
+    ) -> impl Iterator<Item = Result<Row, SortedError>> {
+        let (rows, error) = match self.files.open(file) {
+            Ok(open) => (Some(open.range(partition.0, partition.1, offsets.clone())), None),
+            Err(error) => (None, Some(Err(error))),
+        };
+        let mut rows = rows.into_iter().flatten().chain(error);
+        let mut next = offsets.start;
+        std::iter::from_fn(move || {
+            let offset = Some(next).filter(|next| *next < offsets.end)?;
+            let row = match rows.next() {
+                Some(Ok(row)) if row.base_offset <= offset => {
+                    Ok(cut_hole(Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, &offsets))
+                }
+                Some(Err(error)) => Err(error),
+                _ => Err(SortedError::Missing { id: file.id, offset }),
+            };
+            next = row.as_ref().map_or(u64::MAX, Row::end_offset);
+            Some(row.inspect_err(|_| self.read_failed(DiskPart::File(file.id), Some((partition, offset)))))
+        })
+    }
+
+    fn entry_at(&self, position: LogPosition, record: Option<(PartitionId, u64)>) -> io::Result<Bytes> {
+        self.reader.read(position).inspect_err(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                self.read_failed(DiskPart::Log, record);
+            }
+        })
+    }
+
+    fn read_failed(&self, part: DiskPart, record: Option<(PartitionId, u64)>) {
+        self.failed_reads.lock().insert(FailedRead { part, record });
+    }
+
+    fn batch_at(&self, position: LogPosition, record: (PartitionId, u64)) -> Result<Bytes, ReadError> {
+        let entry = self.entry_at(position, Some(record)).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => ReadError::Gone,
             _ => ReadError::Failed(error.to_string()),
         })?;
@@ -379,6 +422,8 @@ struct ReadResult<'p> {
     records: u64,
     /// The offset after the last batch; `None` before the first one.
     next: Option<u64>,
+    /// The end of the last source in a file.
+    passed: u64,
     /// The first offset and the timestamp of the holes after the last record.
     last_hole: Option<(u64, u64)>,
 }

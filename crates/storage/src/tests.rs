@@ -390,7 +390,7 @@ fn batches_are_copied_if_pinning_is_not_worthwhile_or_fails() {
     assert_eq!((f.names(".index"), f.names(".sorted")), (0, 1));
     f.storage.remove(&[whole.id]).unwrap();
 
-    let orphans = remove_orphans(&f.disk, &Recovery::default()).unwrap();
+    let orphans = f.storage.remove_orphans(&Recovery::default()).unwrap();
     assert_eq!((orphans.len(), f.names(".pinned")), (0, 0));
     assert_eq!(
         flush(&f.storage, f.planned_flush(0)),

@@ -20,8 +20,10 @@ use hcube_local::ports;
 mod args;
 mod check;
 mod cuts;
+mod damage;
 mod final_read;
 mod history;
+mod injury;
 mod kafka;
 mod keys;
 mod load;
@@ -36,6 +38,7 @@ mod transactions;
 
 pub use args::VerifyArgs;
 use check::Violations;
+use damage::DamageFault;
 use history::{History, PartitionKey};
 use kafka::KafkaProducer;
 use keys::{KeyLoad, KeysReport};
@@ -77,7 +80,8 @@ pub async fn run(args: VerifyArgs, connection: &Connection, output: &Output) -> 
     let report = if connection.is_default {
         run_local(&args, kinds, seed, output).await?
     } else {
-        let is_local_only = args.scale.is_some() || args.peers.is_some() || args.tls || args.kafka;
+        let is_local_only =
+            args.scale.is_some() || args.damage.is_some() || args.peers.is_some() || args.tls || args.kafka;
         if kinds != FaultKinds::default() || is_local_only {
             bail!(
                 "faults, --scale, --peers, --tls and --kafka are only supported on a new local hypercube; remove --endpoint \
@@ -107,6 +111,9 @@ async fn run_local(
     let dir =
         tempfile::Builder::new().prefix("hcube-verify-").tempdir().context("cannot create a directory")?;
     let min = args.scale.map_or_else(|| args.peers.unwrap_or(PEERS), |scale| scale.min);
+    if args.damage.is_some() && min < 3 {
+        bail!("--damage needs at least 3 peers, so that good copies remain");
+    }
     let max = args.scale.map_or(min, |scale| scale.max);
     let options = FleetOptions {
         peers: Some(min),
@@ -132,7 +139,7 @@ async fn run_local(
         }
     }
     let nemesis = Nemesis::new(fleet, proxies, min, output);
-    let timeout = args.duration * 3 + EXTRA_TIME;
+    let timeout = args.duration * 3 + EXTRA_TIME + Duration::from_secs(args.damage.unwrap_or(0).into());
     let finished = tokio::select! {
         finished = run_faults(args, kinds, seed, &nemesis, output) => finished,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
@@ -171,12 +178,19 @@ async fn run_faults(
     faults.iter_mut().for_each(|fault| fault.at_ms += begun_ms);
     let sizes = args.scale.map_or_else(Vec::new, |scale| schedule::sizes(scale.min, scale.max));
     output.info(format_args!("publishing {} messages/s for {} s", args.rate, args.duration.as_secs()));
+    let mut damage = DamageFault::new(nemesis, seed, args.damage.unwrap_or(0));
     let injected = async {
         let minimum = async {
             tokio::time::sleep(args.duration).await;
             Ok(())
         };
-        tokio::try_join!(nemesis.inject(&faults), nemesis.resize(&sizes, args.duration), minimum).map(|_| ())
+        tokio::try_join!(
+            nemesis.inject(&faults),
+            nemesis.resize(&sizes, args.duration),
+            damage.inject(args.duration),
+            minimum
+        )
+        .map(|_| ())
     };
     match injected.await {
         // At this point, every peer that was stopped by a fault has been restarted.
@@ -185,6 +199,9 @@ async fn run_faults(
     }
     output.info("all faults are over; waiting for the recovery");
     if let Err(error) = nemesis.recover().await {
+        nemesis.report_problem(format!("{error:#}"));
+    }
+    if let Err(error) = damage.check_copies().await {
         nemesis.report_problem(format!("{error:#}"));
     }
     nemesis.panics().await.into_iter().for_each(|panic| nemesis.report_problem(panic));
@@ -196,7 +213,10 @@ async fn run_faults(
         )),
     }
     let connection = nemesis.connection().await;
-    workload.finish(&nemesis.fault_records(), nemesis.problems(), &connection, output).await
+    Ok(workload
+        .finish(&nemesis.fault_records(), nemesis.problems(), &connection, output)
+        .await?
+        .with_damage(args.damage.map(|_| damage.counts)))
 }
 
 /// Runs the workload without faults on an existing hypercube.

@@ -43,6 +43,7 @@ pub(super) struct Outputs {
     pub maintenance: Sender<MaintenanceJob>,
     pub compactions: Sender<hcube_broker::compaction::CompactionStep>,
     pub coordinator: Sender<Vec<CoordinatorInput>>,
+    pub repairs: Sender<hcube_broker::damage::RepairJob>,
     pub links: Links,
     pub storage: Arc<Storage<RealDisk>>,
     pub throttle: Arc<IoThrottle>,
@@ -185,6 +186,9 @@ impl Core {
             }
             // After a suspension, run one tick instead of all that were missed.
             self.next_tick = (self.next_tick + self.tick).max(now);
+            for failed in self.outputs.storage.take_failed_reads() {
+                self.handle_event(Event::Repair(failed));
+            }
             self.handle_event(Event::Tick);
             self.process_actions();
         }
@@ -292,6 +296,7 @@ impl Core {
             }
             // The thread only ends with the process.
             Action::Compact(step) => _ = outputs.compactions.send(step),
+            Action::Repair(job) => _ = outputs.repairs.send(job),
             Action::RemoveFiles(files) => outputs.maintenance_job(MaintenanceJob::Remove(files)),
         }
     }
@@ -312,6 +317,7 @@ impl Core {
             }
             None => tracing::info!("this peer has recovered"),
         }
+        super::scrub_thread::log_changes(&self.status.borrow().damage, &status.damage);
         self.status.send_replace(status);
         self.status_updated = now;
         self.status_is_stale = false;

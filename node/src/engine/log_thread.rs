@@ -133,6 +133,7 @@ impl<D: Disk> LogThread<D> {
 
     /// Runs until [`LogJob::Stop`].
     pub fn run(mut self) {
+        self.log.mark_end();
         self.request_allocation();
         let mut running = true;
         while running {
@@ -154,6 +155,7 @@ impl<D: Disk> LogThread<D> {
             self.metrics.threads.log.inc_by(began.elapsed().as_secs_f64());
         }
         self.mark_idle();
+        self.log.mark_end();
     }
 
     /// Handles one job. Returns whether to continue.
@@ -262,6 +264,7 @@ impl<D: Disk> LogThread<D> {
         if let Err(error) = self.log.check_files() {
             return self.failed("the write-ahead log is gone", &error);
         }
+        self.log.mark_end();
         let elapsed = now - std::mem::replace(&mut self.last_check, now);
         let written = self.log.written_bytes();
         let grown = written - std::mem::replace(&mut self.last_check_bytes, written);

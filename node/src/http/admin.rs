@@ -6,6 +6,7 @@ mod join;
 mod members;
 mod pod;
 mod recovery;
+mod scrub;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -118,6 +119,11 @@ async fn dispatch(
         OperationId::CancelDrain => service.cancel_drain(node()?, &body().await?.bytes).await,
         OperationId::RemoveMember => service.remove(node()?, query).await,
         OperationId::UnsafeRecover => service.recover(&body().await?.bytes).await,
+        OperationId::DescribeScrub => service.describe_scrub().await,
+        OperationId::StartScrub => service.start_scrub(&body().await?.bytes).await,
+        OperationId::SkipLost => {
+            service.skip_lost(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
+        }
         OperationId::AlterCluster => service.alter(&body().await?.bytes).await,
         OperationId::SetReadReplicas => {
             let name = endpoint.names.first().ok_or_else(not_found)?;

@@ -6,7 +6,7 @@ use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
 use crate::service::access::caller::RESERVED_TOPIC;
-use crate::service::error::{TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
+use crate::service::error::{MESSAGES_LOST, TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
 
 /// The code of a success.
 pub(super) const NONE: i16 = 0;
@@ -93,6 +93,8 @@ pub(super) fn read_code(problem: &Problem) -> i16 {
 pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
     let code = match problem.code {
         _ if has_reason(problem, UNKNOWN_TRANSACTIONAL_ID) => ErrorCode::InvalidProducerIdMapping,
+        // Consumers pass this code to their application.
+        _ if has_reason(problem, MESSAGES_LOST) => ErrorCode::CorruptMessage,
         _ if has_reason(problem, TRANSACTION_STATE) => ErrorCode::InvalidTxnState,
         Code::UnknownTopic | Code::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         Code::TopicExists => ErrorCode::TopicAlreadyExists,

@@ -21,6 +21,8 @@ const DISK_RETRY_MS: u64 = 5_000;
 /// The member `reason` of problems that only transactions have.
 pub(crate) const UNKNOWN_TRANSACTIONAL_ID: &str = "unknown-transactional-id";
 pub(crate) const TRANSACTION_STATE: &str = "transaction-state";
+/// The `reason` of damage that no replica can repair.
+pub(crate) const MESSAGES_LOST: &str = "messages-lost";
 
 /// The kind of a request, as far as the problem for an unknown outcome depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +85,17 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
             TransactionError::TooManyIds | TransactionError::TooLarge => as_is(Code::LimitReached),
         },
         Error::Change(refusal) => change::problem(refusal),
+        Error::Damaged { partition, first, end } => {
+            let detail = format!(
+                "{error}; read from offset {end}, or have an administrator run `hcube topic skip-lost`"
+            );
+            let problem = Problem { status: 410, ..Problem::new(Code::Damaged, detail) };
+            problem
+                .with("reason", MESSAGES_LOST)
+                .with("partition", *partition)
+                .with("first_offset", *first)
+                .with("end_offset", *end)
+        }
         Error::Read(_) => {
             // The error names local files, so it goes to the log and not to the client.
             tracing::error!(%error, "records could not be read");

@@ -104,7 +104,7 @@ async fn records_move_to_sorted_files_and_reach_a_peer_that_was_away() {
         let entries = std::fs::read_dir(cluster.config(vertex).data_dir.join(name));
         // Recycled files have the suffix `.tmp`.
         let is_in_use =
-            |entry: &std::fs::DirEntry| entry.path().extension().is_none_or(|suffix| suffix != "tmp");
+            |entry: &std::fs::DirEntry| entry.path().extension().is_some_and(|suffix| suffix != "tmp");
         entries.map_or(0, |entries| entries.flatten().filter(is_in_use).count())
     };
     eventually("segments are sorted and not needed any more", async || {
@@ -451,8 +451,8 @@ fn damage(config: &Config, bytes: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_replica_is_replaced() {
-    let mut cluster = NodeCluster::bootstrapped(3).await;
+async fn at_an_old_level_a_damaged_replica_is_replaced() {
+    let mut cluster = NodeCluster::bootstrapped_at(3, feature::REPAIR - 1).await;
     let client = cluster.handle(0).await;
     let topic = create(&client, "events", 4).await;
     for value in 200..205 {
@@ -486,8 +486,8 @@ async fn a_damaged_replica_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_with_damaged_metadata_does_not_start_and_keeps_its_log() {
-    let mut cluster = NodeCluster::bootstrapped(3).await;
+async fn at_an_old_level_a_peer_with_damaged_metadata_does_not_start() {
+    let mut cluster = NodeCluster::bootstrapped_at(3, feature::REPAIR - 1).await;
     create(&cluster.handle(0).await, "a-name-to-be-found", 1).await;
     let known = cluster.handle(2).await;
     let known = known.wait_for_meta(|meta| meta.topic_count() == 1);

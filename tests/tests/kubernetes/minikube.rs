@@ -182,7 +182,7 @@ fn peers_are_replaced_in_their_directories(demo: &Hypercube<'_>) {
     wait_new_node(demo, 1, &node);
 
     let node = demo.member(2)["nodeId"].clone();
-    on_node("sudo truncate --size 10 data-demo-2/hcube/identity");
+    on_node("sudo truncate --size 10 data-demo-2/hcube/identity data-demo-2/hcube/metadata");
     run_kubectl("delete pvc/data-demo-2 pod/demo-2");
     follow_advice(demo, "VolumeDamaged");
     wait_new_node(demo, 2, &node);

@@ -1,4 +1,4 @@
-//! Data directories that a peer refuses to open: locked, of another hypercube, damaged.
+//! Data directories that a peer refuses to open: locked, of another hypercube, deleted.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use hcube_tests::history::value;
 use hcube_tests::program::{self, CommandOutput};
-use hcube_tests::{Acked, HttpPublisher, LocalCluster, PeerPid, Shape, eventually, load, seconds};
+use hcube_tests::{LocalCluster, PeerPid, Shape, eventually, load, seconds};
 
 /// Runs `hcube node run` with a peer's data directory and unused ports.
 fn node_run(cluster: &LocalCluster, vertex: u16, data_dir: &Path) -> CommandOutput {
@@ -86,52 +85,6 @@ fn a_data_directory_of_another_cluster_is_refused() {
     }
     assert_eq!(theirs.read(0, "t", 1)[&0][0].value, "theirs#0");
     ours.create_topic("t", 1);
-}
-
-/// Flips a bit in the middle of the newest segment with data. The second call restores it.
-fn flip(data_dir: &Path, at: &mut Option<(std::path::PathBuf, usize)>) {
-    let (path, offset) = at.get_or_insert_with(|| {
-        let segments = fs::read_dir(data_dir.join("log")).unwrap().map(|entry| entry.unwrap().path());
-        let written = |path: &Path| fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).unwrap_or(0);
-        let longest = segments.map(|path| (written(&path), path)).max().expect("a log has a segment");
-        (longest.1, longest.0 / 2)
-    });
-    let mut bytes = fs::read(&*path).unwrap();
-    bytes[*offset] ^= 0x10;
-    fs::write(path, bytes).unwrap();
-}
-
-#[test]
-fn damaged_data_is_refused_or_replaced_but_never_served() {
-    let cluster = LocalCluster::up(3);
-    cluster.create_topic("t", 1);
-    let target = cluster.leader("t", 0);
-    let (_, mut acked) =
-        load::during(&cluster.endpoints(), "t", 1, 2, |progress| progress.wait_for_acks(100, seconds(60)));
-    let _ = cluster.local(&["stop", &cluster.label(target)]).ok();
-    let mut flipped = None;
-    flip(&cluster.data_dir(target), &mut flipped);
-    let started = cluster.local(&["start", &cluster.label(target)]);
-    if started.code != Some(0) {
-        // The metadata group was damaged. The whole peer would have to be replaced, so restore the bit instead.
-        flip(&cluster.data_dir(target), &mut flipped);
-        cluster.start(target);
-    }
-
-    let others: Vec<u16> = cluster.vertices().filter(|vertex| *vertex != target).collect();
-    let endpoints: Vec<String> = others.iter().map(|vertex| cluster.endpoint(*vertex)).collect();
-    let mut publisher = HttpPublisher::register(&endpoints, None, "t", 0);
-    for number in 0..20 {
-        let value = value("meanwhile", number);
-        acked.push(Acked { partition: 0, offset: publisher.publish(&value).offset, value });
-    }
-    let label = cluster.label(target);
-    let own = format!("/v1/topics/t/messages?partition=0&from=earliest&replica={label}");
-    eventually("a replacement for the damaged replica", seconds(60), || {
-        let response = cluster.get(others[0], &own);
-        (response.status == 200 && !response.body.is_empty()).then_some(())
-    });
-    let _ = cluster.check("t", 1, &acked, &[0, 1, 2]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod commands;
 mod compaction;
 mod consumer_groups;
 mod crashes;
+mod damage;
 mod data_directories;
 mod everyday;
 mod examples;

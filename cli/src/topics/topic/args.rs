@@ -45,6 +45,19 @@ pub enum TopicCommand {
         #[arg(long, value_name = "P")]
         partition: Option<u16>,
     },
+    /// Let readers pass the messages that are damaged on all replicas
+    SkipLost {
+        /// Topic
+        topic: Name,
+        /// Partition [default: all]
+        #[arg(long, value_name = "P")]
+        partition: Option<u16>,
+        /// Give these messages up for good; without it, the command only lists them
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
     /// Copy a topic with its messages, settings and consumer groups
     ///
     /// Kafka clients get the original time of each message. Retention and other clients go by the time of the copy. If both topics

@@ -186,7 +186,7 @@ codes! {
     ReplicaNotHere = "replica-not-here", NOT_FOUND, Never, "Replica not found",
         "The vertex in `replica` does not exist or has no replica of this partition.";
     Damaged = "damaged", SERVICE_UNAVAILABLE, Later, "Replica damaged",
-        "The log of this replica is damaged, so the replica has stopped. Other replicas still work.";
+        "This replica cannot read the messages. With status 410 and the `reason` `messages-lost`, no replica can, and a retry does not help: `partition` has lost those from `first_offset` up to, but without, `end_offset`.";
     Internal = "internal", INTERNAL_SERVER_ERROR, IfIdempotent, "Internal error",
         "An unexpected error occurred. See the log of the peer.";
 }

@@ -124,6 +124,7 @@ pub enum OperationId {
     UnsafeRecover,
     /// `PUT /v1/topics/{topic}/read-replicas`
     SetReadReplicas,
+
     /// `GET /v1/balancing`
     DescribeBalancing,
     /// `PUT /v1/balancing`
@@ -144,6 +145,12 @@ pub enum OperationId {
     ListConnections,
     /// `GET /v1/peer/settings`
     DescribeSettings,
+    /// `GET /v1/scrub`
+    DescribeScrub,
+    /// `POST /v1/scrub`
+    StartScrub,
+    /// `POST /v1/topics/{topic}/skip-lost`
+    SkipLost,
 }
 
 impl OperationId {
@@ -215,6 +222,9 @@ impl OperationId {
             Self::RemoveMember => "remove-member",
             Self::AlterCluster => "alter-cluster",
             Self::UnsafeRecover => "unsafe-recover",
+            Self::DescribeScrub => "describe-scrub",
+            Self::StartScrub => "start-scrub",
+            Self::SkipLost => "skip-lost",
             Self::SetReadReplicas => "set-read-replicas",
             Self::ExchangeToken => "exchange-token",
             Self::CheckAccess => "check-access",

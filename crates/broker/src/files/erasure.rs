@@ -25,6 +25,8 @@ pub(crate) struct Erasure {
     next: Option<Round>,
     /// The round that waits for the log.
     renewing: Option<Round>,
+    /// The log is being renewed because of damage. That renewal may be too early for the next round.
+    is_repairing: bool,
     /// When the last round began, on the monotonic clock.
     began_ms: Option<u64>,
     /// The files that must go.
@@ -98,7 +100,9 @@ impl Erasure {
 
     /// Begins the next round if it is due. Returns whether to renew the log.
     pub fn begin_round(&mut self, now_ms: u64, interval_ms: u64) -> bool {
-        let Some(next) = self.next.as_ref().filter(|_| self.renewing.is_none()) else { return false };
+        let Some(next) = self.next.as_ref().filter(|_| self.renewing.is_none() && !self.is_repairing) else {
+            return false;
+        };
         let interval_ms = interval_ms.max(next.lag_ms / ROUNDS_PER_LAG);
         if self.began_ms.is_some_and(|began_ms| now_ms < began_ms + interval_ms) {
             return false;
@@ -108,8 +112,20 @@ impl Erasure {
         true
     }
 
+    /// Returns whether to renew a damaged log now.
+    pub fn begin_repair(&mut self) -> bool {
+        self.renewing.is_none() && !std::mem::replace(&mut self.is_repairing, true)
+    }
+
+    /// Makes a damaged file due.
+    pub fn rewrite(&mut self, file: SortedFileId, now_ms: u64) {
+        self.files.entry(file).or_insert(Rewrite { since_ms: now_ms, next_attempt_ms: 0 }).next_attempt_ms =
+            0;
+    }
+
     /// Handles the end of the renewal. The files `pinning` still have old segments.
     pub fn log_renewed(&mut self, mut pinning: BTreeSet<SortedFileId>, slots: &Slots) {
+        self.is_repairing = false;
         let Some((round, since_ms)) = self.renewing.take().zip(self.began_ms) else { return };
         if failpoints::is_enabled(Failpoint::PinnedSegmentsNotErased) {
             pinning.clear();

@@ -10,7 +10,9 @@ use hcube_core::ids::ShardId;
 use hcube_log::SortedFileId;
 
 use super::erasure::Erasure;
+use crate::damage::DiskPart;
 use crate::kernel::context::Context;
+use crate::kernel::replicas::SlotReplica;
 use crate::merge::FileUsage;
 use crate::slot::{Chunk, ChunkLocation};
 use crate::{Action, Flush, FlushInput, Flushed, ShardState};
@@ -97,6 +99,12 @@ impl FlushQueue {
         self.changed.insert(shard);
     }
 
+    /// Called when a repair has changed the chunks of a slot.
+    pub fn repaired(&mut self, shard: ShardId) {
+        self.merge_after.remove(&shard);
+        self.changed.insert(shard);
+    }
+
     /// Deletes files as soon as the log base that drops the references is durable.
     pub fn delete_when_durable(&mut self, files: Vec<SortedFileId>) {
         if !files.is_empty() {
@@ -153,6 +161,9 @@ impl FlushQueue {
     fn flush_slot(&mut self, cx: &mut Context<'_>, shard: ShardId, merges: bool) {
         let Some(indexes) = cx.replicas.shards.indexes(shard) else { return };
         let replica = cx.replicas.slots.get_mut(&shard).expect("a log has a state");
+        if replica.unreadable.has_part(DiskPart::Log) {
+            return;
+        }
         let merges = std::mem::take(&mut replica.has_new_chunks) || merges;
         let merged = if merges || replica.files.len() > FILES_MAX {
             self.files_to_merge(cx, shard)
@@ -195,7 +206,7 @@ impl FlushQueue {
             return BTreeSet::new();
         }
         let replica = &cx.replicas.slots[&shard];
-        let mut chosen = cx.env.config.merge.select_files(&replica.file_usage());
+        let mut chosen = cx.env.config.merge.select_files(&readable_files(replica));
         let rewrites = self.rewrites.extract_if(.., |file| file.shard == shard);
         chosen.extend(rewrites.filter(|file| replica.files.contains_key(file)));
         chosen
@@ -283,7 +294,7 @@ impl FlushQueue {
             let may_merge = self.may_merge(shard, cx.env.ticks) && self.compacting != Some(shard);
             if frees_much
                 || replica.has_new_chunks
-                || (may_merge && !cx.env.config.merge.select_files(&files).is_empty())
+                || (may_merge && !cx.env.config.merge.select_files(&readable_files(replica)).is_empty())
             {
                 self.merges.insert(shard);
             }
@@ -296,6 +307,13 @@ impl FlushQueue {
         self.merges.insert(file.shard);
         self.start_next_flush(cx);
     }
+}
+
+/// The files that a merge can read.
+fn readable_files(replica: &SlotReplica) -> Vec<FileUsage> {
+    let mut files = replica.file_usage();
+    files.retain(|usage| !replica.unreadable.has_part(DiskPart::File(usage.file.id)));
+    files
 }
 
 /// The records in the shard's log up to an index and in these files, by partition and offset.

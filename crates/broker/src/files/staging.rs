@@ -219,7 +219,7 @@ impl Staging {
             );
             let is_compacted =
                 self.copies.compacted.contains(&id) || own.is_some_and(PartitionState::is_compacted);
-            let marks = self.copies.marks(own, id).filter(|_| is_compacted);
+            let marks = self.copies.marks(own, id).filter(|_| is_compacted).map(CompactionMarks::with_holes);
             (chunks, marks.unwrap_or_default().below(state.end))
         });
         let used = self.state.files();

@@ -139,6 +139,11 @@ impl Context<'_> {
         ));
     }
 
+    /// Queues a notice for the other components.
+    pub fn notify(&mut self, notice: PeerNotice) {
+        self.notices.push_back(notice);
+    }
+
     /// Completes or parks a call.
     pub fn respond(&mut self, id: CallId, result: Result<Answer, Blocked>) {
         match result {

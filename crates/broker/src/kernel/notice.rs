@@ -41,6 +41,13 @@ pub(crate) enum PeerNotice {
         shard: ShardId,
         unused: Vec<SortedFileId>,
     },
+    /// Other records have replaced damaged ones of a partition.
+    Repaired {
+        shard: ShardId,
+        partition: PartitionId,
+    },
+    /// No records in this damaged part are still needed and unreadable, so it can be replaced.
+    Rewrite(crate::damage::DiskPart),
     /// The leadership is confirmed for a call, and the state is current.
     Confirmed {
         shard: ShardId,

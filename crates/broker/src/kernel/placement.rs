@@ -1,12 +1,12 @@
 //! Creates and destroys the local replicas according to the committed placement.
 
-use hcube_consensus::Envelope;
+use hcube_consensus::{Envelope, Trust};
 use hcube_core::conf::ConfState;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_core::meta;
 use hcube_core::meta::Placement;
-use hcube_log::Base;
+use hcube_log::{Base, Certainty};
 
 use super::Kernel;
 use super::notice::PeerNotice;
@@ -29,27 +29,35 @@ enum ReplicaStep {
 impl Kernel {
     /// Creates and destroys local replicas to match the committed placement. Runs once per placement epoch.
     pub fn reconcile_replicas(&mut self) {
-        if self.placement_epoch == self.env.meta.epoch {
+        let shards = &self.replicas.shards;
+        let has_caught_up = shards.has_caught_up(ShardId::META);
+        if self.placement_epoch == self.env.meta.epoch && !has_caught_up {
             return;
         }
+        // After damage, the metadata repeats placements that this peer has executed before.
+        let is_current = has_caught_up || shards.trust(ShardId::META) == Trust::Full;
+        let is_first = has_caught_up || self.placement_epoch == 0;
         self.placement_epoch = self.env.meta.epoch;
         let meta = self.env.meta.clone();
         for (shard, placement) in meta.shards() {
             self.replicas.shards.set_nodes(shard, placement.nodes());
-            if shard == ShardId::META {
-                continue;
+            if shard != ShardId::META && is_current {
+                let damage = self.replicas.damage.as_ref().filter(|_| is_first);
+                let may_have_existed =
+                    damage.is_some_and(|damage| damage.concerns(shard) || damage.unseen != Certainty::Exact);
+                self.reconcile_replica(shard, placement, may_have_existed);
             }
-            self.reconcile_replica(shard, placement);
         }
+        self.replicas.shards.review_trust(ShardId::META);
     }
 
-    fn reconcile_replica(&mut self, shard: ShardId, placement: &Placement) {
+    fn reconcile_replica(&mut self, shard: ShardId, placement: &Placement, may_have_existed: bool) {
         match self.replica_step(shard, placement) {
             ReplicaStep::Keep => {}
             ReplicaStep::Destroy => self.destroy_replica(shard),
             ReplicaStep::Create(replica) => {
                 self.destroy_replica(shard);
-                self.create_replica(shard, placement, replica);
+                self.create_replica(shard, placement, replica, may_have_existed);
             }
             ReplicaStep::ForceSoleVoter => {
                 // If the replica was never part of the configuration, this fails, and the administrator must choose
@@ -89,7 +97,13 @@ impl Kernel {
 
     /// Creates an empty replica, which receives a snapshot from its leader. If the shard restarts empty after a
     /// complete loss, the replica becomes its only voter instead.
-    fn create_replica(&mut self, shard: ShardId, placement: &Placement, replica: ReplicaId) {
+    fn create_replica(
+        &mut self,
+        shard: ShardId,
+        placement: &Placement,
+        replica: ReplicaId,
+        may_have_existed: bool,
+    ) {
         let is_first = placement.forced_version == placement.version
             && placement.voters.iter().map(|voter| voter.id).eq([replica])
             && self.starts_empty(shard, placement.forced_version);
@@ -100,7 +114,11 @@ impl Kernel {
         } else {
             Base { state, ..Base::default() }
         };
-        self.replicas.shards.create(shard, replica, base, placement.nodes());
+        if may_have_existed {
+            self.replicas.shards.create_untrusted(shard, replica, base, placement.nodes());
+        } else {
+            self.replicas.shards.create(shard, replica, base, placement.nodes());
+        }
         let state_id = self.replicas.next_state_id();
         self.replicas
             .slots
@@ -111,7 +129,7 @@ impl Kernel {
     pub fn create_stray(&mut self, envelope: &Envelope) {
         let meta = self.env.meta.clone();
         if let Some(placement) = meta.placement_of(envelope.shard) {
-            self.create_replica(envelope.shard, placement, envelope.to);
+            self.create_replica(envelope.shard, placement, envelope.to, false);
         }
     }
 

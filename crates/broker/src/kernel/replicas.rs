@@ -1,6 +1,7 @@
 //! The local replicas: their logs, their replicated state, and which of them lead.
 
 mod sources;
+pub(crate) mod unreadable;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use hcube_core::record::Batch;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use self::unreadable::UnreadableRuns;
 use super::calls::call::CallId;
 use super::environment::Environment;
 use super::freshness::Freshness;
@@ -64,7 +66,7 @@ pub(crate) struct SlotReplica {
     pub files: BTreeMap<SortedFileId, SortedFileMeta>,
     pub leadership: Leadership,
 
-    /// Changes when a snapshot or another replica replaces the state. Results of older flushes are then discarded.
+    /// Changes when a snapshot, a repair or another replica replaces the state. Results of older flushes are then discarded.
     pub state_id: u64,
 
     pub freshness: Freshness,
@@ -78,6 +80,7 @@ pub(crate) struct SlotReplica {
     pub has_new_chunks: bool,
     /// The tick at which records were last sent to a replica that catches up.
     pub records_sent_tick: Option<u64>,
+    pub unreadable: UnreadableRuns,
 }
 
 impl SlotReplica {
@@ -96,6 +99,7 @@ impl SlotReplica {
             dead_bytes: 0,
             has_new_chunks: false,
             records_sent_tick: None,
+            unreadable: UnreadableRuns::default(),
         }
     }
 }
@@ -120,6 +124,8 @@ pub(crate) struct Replicas {
     pub last_state_id: u64,
     /// Damaged and lost replicas that are not replaced yet.
     pub lost: Vec<(ShardId, ReplicaId)>,
+    /// What the log had lost at the start, until all replicas are trusted again.
+    pub damage: Option<hcube_log::Damage>,
     /// Calls that wait for a log entry, by its index. The next leader may still commit it.
     pub(in crate::kernel) pending_commits: BTreeMap<ShardId, BTreeMap<u64, Vec<PendingCommit>>>,
 }
@@ -138,6 +144,7 @@ impl Replicas {
             last_state_id,
             lost,
             pending_commits: BTreeMap::new(),
+            damage: None,
         }
     }
 

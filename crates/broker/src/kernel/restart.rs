@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hcube_consensus::Shards;
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::meta::{Meta, MetaCommand};
 use hcube_core::rng::Rng;
-use hcube_log::{LogPosition, RecoveredShard, Recovery};
+use hcube_log::{Certainty, Damage, HardState, LogPosition, RecoveredShard, Recovery};
 
 use super::Kernel;
 use super::calls::Calls;
@@ -18,7 +19,7 @@ use super::notice::PeerNotice;
 use super::replicas::{Replicas, SlotReplica};
 use crate::command::SlotCommand;
 use crate::slot::SlotStateMachine;
-use crate::start::{Replay, StartError};
+use crate::start::{Invitation, Replay, StartError};
 use crate::{Config, Now, start};
 
 impl Kernel {
@@ -31,10 +32,15 @@ impl Kernel {
         now: Now,
         seed: u64,
     ) -> Result<Self, StartError> {
-        let damaged = start::damaged_slots(recovery)?;
         let mut rng = Rng::new(seed);
         let mut shards = Shards::new(config.consensus.clone(), rng.next_u64());
-        let meta = restore_metadata(recovery, &read)?;
+        let copy = newer_copy(recovery, node);
+        let meta = match &copy {
+            Some(copy) => copy.meta().map_err(|source| StartError::State { shard: ShardId::META, source })?,
+            None => restore_metadata(recovery, &read)?,
+        };
+        let damage = recovery.damage.clone().filter(|_| meta.feature_level >= feature::REPAIR);
+        let damaged = if damage.is_some() { BTreeSet::new() } else { start::damaged_slots(recovery)? };
         if meta.feature_level > config.feature_level {
             let (level, known) = (meta.feature_level, config.feature_level);
             return Err(StartError::FeatureLevel { level, known });
@@ -56,6 +62,12 @@ impl Kernel {
                 });
                 continue;
             }
+            if recovered.hard_state.vote == HardState::UNTRUSTED {
+                shards.write_mark(shard, recovered.hard_state);
+            }
+            if shard == ShardId::META && copy.is_some() {
+                continue;
+            }
             let replay = start::replay(shard, recovered, &read)?;
             if shard != ShardId::META {
                 let slot = restore_slot(shard, recovered, &replay)?;
@@ -68,6 +80,9 @@ impl Kernel {
             shards
                 .restore(shard, recovered, replay.replayed(recovered.base.index), placement.nodes())
                 .map_err(|error| StartError::Entry { shard, index: error.index, source: error.source })?;
+        }
+        if let Some(copy) = copy {
+            shards.create_untrusted(ShardId::META, copy.replica, copy.base, meta.metadata.nodes());
         }
         let mut kernel = Self {
             full_disk_bytes_left: config.full_disk_publish_bytes,
@@ -95,6 +110,7 @@ impl Kernel {
             placement_epoch: 0,
             configured: BTreeSet::new(),
         };
+        kernel.replicas.damage = damage;
         // The last committed placement may not be executed yet.
         kernel.reconcile_replicas();
         Ok(kernel)
@@ -122,7 +138,11 @@ fn check_replicas(
             lost_replicas.push((shard, replica));
             continue;
         }
-        if found == Some(replica) {
+        // A replica that damage has removed is created again, but not trusted.
+        let may_be_gone = |damage: &Damage| {
+            damage.concerns(shard) || damage.concerns(ShardId::META) || damage.unseen != Certainty::Exact
+        };
+        if found == Some(replica) || recovery.damage.as_ref().is_some_and(may_be_gone) {
             continue;
         }
         // The log may have a newer replica that is not in the local metadata yet.
@@ -133,6 +153,15 @@ fn check_replicas(
         }
     }
     Ok(lost_replicas)
+}
+
+/// The copy of the metadata, if damage has left less in the log.
+fn newer_copy(recovery: &Recovery, node: NodeId) -> Option<Invitation> {
+    let copy = Invitation::decode(recovery.metadata_copy.clone()?).ok().filter(|copy| copy.node == node)?;
+    let is_older = |found: &RecoveredShard| {
+        found.hard_state.vote == HardState::UNTRUSTED && found.hard_state.commit < copy.base.index
+    };
+    recovery.shards.get(&ShardId::META).is_none_or(is_older).then_some(copy)
 }
 
 fn restore_metadata(

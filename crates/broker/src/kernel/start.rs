@@ -9,7 +9,7 @@ use hcube_consensus::{EntryKind, Replayed};
 use hcube_core::codec::DecodeError;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::meta::Meta;
-use hcube_log::{Base, DamageScope, HardState, LogPosition, Op, RecoveredShard, Recovery};
+use hcube_log::{Base, Certainty, HardState, LogPosition, Op, RecoveredShard, Recovery};
 
 pub use invitation::Invitation;
 
@@ -37,7 +37,7 @@ pub fn genesis_ops(meta: &Meta, node: NodeId) -> Vec<Op> {
 /// Why a peer cannot start from its log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// The log is damaged as a whole, or for the metadata shard. The peer must not vote with an incomplete log.
+    /// The log is damaged as a whole, or for the metadata shard. Its repair needs the copy of the metadata.
     #[error(
         "the log is damaged and cannot be repaired, first at byte {offset} of segment {segment}; \
          delete the data directory and start a replacement peer at the same vertex"
@@ -134,17 +134,15 @@ pub(crate) fn replay(
     Ok(replay)
 }
 
-/// The shards of slots that have damaged log entries.
+/// The slots with a damaged log, whose replicas are replaced below [`hcube_core::feature::REPAIR`].
 ///
 /// # Errors
 /// If the metadata shard or the whole log is damaged. Then the peer must be replaced.
 pub(crate) fn damaged_slots(recovery: &Recovery) -> Result<BTreeSet<ShardId>, StartError> {
     match &recovery.damage {
         None => Ok(BTreeSet::new()),
-        Some(hcube_log::Damage { scope: DamageScope::Shards(shards), .. })
-            if !shards.contains(&ShardId::META) =>
-        {
-            Ok(shards.clone())
+        Some(damage) if damage.unseen == Certainty::Exact && !damage.concerns(ShardId::META) => {
+            Ok(damage.shards.keys().copied().collect())
         }
         Some(damage) => {
             let first = damage.positions.first();

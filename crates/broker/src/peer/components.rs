@@ -18,6 +18,7 @@ use crate::monitor::Monitor;
 use crate::publish::Publishes;
 use crate::queues::Queues;
 use crate::reads::Reads;
+use crate::repair::Repair;
 use crate::routing::Router;
 use crate::transactions::coordination::Coordination;
 use crate::transactions::participation::Participation;
@@ -26,6 +27,7 @@ pub(crate) struct Components {
     pub router: Router,
     pub reads: Reads,
     pub files: Files,
+    pub repair: Repair,
     pub hosted: Hosted,
     pub membership: OwnMembership,
     pub load: LoadMeter,
@@ -60,6 +62,7 @@ impl Components {
         Self {
             router: Router::default(),
             reads: Reads::default(),
+            repair: Repair::new(&kernel.replicas),
             files: Files::new(kernel.replicas.slots.keys().copied()),
             hosted: Hosted::new(kafka_groups_topic()),
             membership: OwnMembership::default(),
@@ -103,6 +106,7 @@ impl Components {
             _ => notice.shard().into_iter().for_each(|shard| self.notify_leader(cx, shard, notice)),
         }
         self.files.notice(cx, notice);
+        self.repair.notice(cx, notice);
     }
 
     fn notify_leader(&mut self, cx: &mut Context<'_>, shard: ShardId, notice: &PeerNotice) {

@@ -51,6 +51,9 @@ impl Components {
         let call = &cx.calls[id];
         let result = match &call.request {
             Request::FetchRecords { .. } => return fetch_records(cx, id, shard),
+            Request::Repair { node, .. } | Request::WitnessLog { node, .. } if *node == cx.env.node => {
+                return self.repair.serve(cx, id);
+            }
             Request::Pull(_) => return self.reads.pull(cx, id, shard),
             Request::ForceMetadata { node, lost, last } if *node == cx.env.node => {
                 let (lost, last) = (lost.clone(), *last);
@@ -182,6 +185,8 @@ impl Components {
             | Request::NodeDisk { .. }
             | Request::NodeCompaction { .. }
             | Request::NodeLoad { .. }
+            | Request::Repair { .. }
+            | Request::WitnessLog { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }))
     }

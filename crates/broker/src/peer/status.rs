@@ -8,7 +8,6 @@ use hcube_core::conf::ConfState;
 use hcube_core::ids::{Incarnation, NodeId, ReplicaId, ShardId, Vertex};
 use hcube_core::meta::{Meta, Placement};
 use hcube_core::tree::CollectTree as _;
-use hcube_log::Base;
 
 use super::Peer;
 use crate::Observations;
@@ -52,6 +51,7 @@ pub struct Status {
     /// Size of the deleted records in sorted files.
     pub dead_bytes: u64,
     pub compactions: CompactionCounts,
+    pub damage: crate::damage::DamageReport,
     /// How long the oldest decision to compact has been waiting for this peer, in milliseconds.
     pub compaction_behind_ms: u64,
     /// In the partitions that this peer leads. Updated with each run of retention.
@@ -151,6 +151,7 @@ impl Peer {
                 .files
                 .compactions
                 .behind_ms(&self.parts.files.flushes.erasure, self.kernel.env.now.mono_ms),
+            damage: self.parts.repair.report(&self.kernel.env, &self.kernel.replicas),
             arriving: self.arriving(),
             removed: self.kernel.env.is_removed(),
             leads: self
@@ -212,9 +213,6 @@ impl Peer {
     pub fn invitation(&self, incarnation: Incarnation) -> Option<Invitation> {
         let member =
             self.kernel.env.meta.members.values().find(|member| member.incarnation == incarnation)?;
-        let replica = self.kernel.env.meta.metadata.replica_on(member.node)?;
-        let (index, term, conf) = self.kernel.replicas.shards.snapshot_point(ShardId::META)?;
-        let base = Base { index, term, conf, state: self.kernel.env.meta.encode(), ..Base::default() };
-        Some(Invitation { cluster: self.kernel.env.meta.cluster, node: member.node, replica, base })
+        Invitation::new(&self.kernel.env.meta, &self.kernel.replicas.shards, member.node)
     }
 }

@@ -115,6 +115,7 @@ impl TestCluster {
                         }
                         Action::Watched { found, .. } => self.watched.extend(found),
                         Action::RemoveFiles(files) => self.removed_files.extend(files),
+                        Action::Repair(_) => {}
                         other => panic!("unexpected action: {other:?}"),
                     }
                 }

@@ -24,6 +24,7 @@ use hcube_core::topic::{Name, Retention};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{PartitionId, PreviousRegistration};
+use crate::damage::{DamageReport, LogWitness, RepairOrder};
 use crate::recovery::MetadataStatus;
 use crate::slot::{PartitionEnds, PublisherRegistration, Tally, TimeSpan, TransactionalIdState};
 use crate::transaction::{
@@ -271,6 +272,9 @@ requests! {
     NodeCompaction { node: NodeId } -> CompactionStatus,
     NodeHealth { node: NodeId } -> Box<NodeReport>,
     NodeTopics { node: NodeId } -> TopicVolumes,
+    Repair { node: NodeId, order: RepairOrder } -> Box<DamageReport>,
+    /// From a replica whose log is damaged, and whose metadata has this epoch. Returns entries from an index on.
+    WitnessLog { node: NodeId, shard: ShardId, epoch: u64, from: u64 } -> Box<LogWitness>,
 }
 
 impl Ask for Request {

@@ -6,6 +6,7 @@ use hcube_core::ids::{ShardId, TopicId};
 use crate::command::SlotCommand;
 use crate::kernel::calls::call::{Blocked, Call, CallState};
 use crate::kernel::context::Context;
+use crate::kernel::replicas::unreadable::UnreadableRun;
 use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
 use crate::slot::PartitionState;
 use crate::transaction::Isolation;
@@ -204,6 +205,9 @@ fn read_step(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> Result
         return Err(Blocked::Park);
     }
     let partition = (pull.topic.id, pull.partition);
+    if let Some(run) = cx.replicas.slots[&shard].unreadable.at(partition, from) {
+        return unreadable_step(cx, shard, pull, run);
+    }
     let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
     let max_records = pull.max_records.into();
     let filter =
@@ -232,6 +236,23 @@ fn read_step(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> Result
     Ok(PullStep::Read(plan))
 }
 
+/// A follower passes the read on, and a leader lets it wait for the repair.
+fn unreadable_step(
+    cx: &Context<'_>,
+    shard: ShardId,
+    pull: &Pull,
+    run: UnreadableRun,
+) -> Result<PullStep, Blocked> {
+    if pull.replica.is_none() && !cx.replicas.leads(shard) {
+        Ok(PullStep::RedirectToLeader)
+    } else if run.is_lost {
+        let first = run.first.max(log_start(cx, shard, pull));
+        Err(Error::Damaged { partition: pull.partition, first, end: run.end }.into())
+    } else {
+        Err(Blocked::Park)
+    }
+}
+
 /// There are no records from this offset on: wait for one, or return an empty response.
 fn no_records(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> PullStep {
     if pull.wait_ms > 0 {
@@ -254,6 +275,13 @@ pub(crate) fn read_result_step(
         error => Error::Read(error.to_string()),
     })?;
     let Some(first) = batches.first().map(|batch| batch.base_offset) else {
+        if call.is_cut_by_damage {
+            let from = if let StartPosition::Offset(from) = pull.from { from } else { 0 };
+            let replica = cx.replicas.slots.get(&shard);
+            let run =
+                replica.and_then(|replica| replica.unreadable.next((pull.topic.id, pull.partition), from));
+            return run.map_or(Err(Blocked::Park), |run| unreadable_step(cx, shard, pull, run));
+        }
         if pull.replica.is_some() && state_of(cx, shard, pull).is_some_and(PartitionState::may_have_holes) {
             // The sender of a snapshot has removed the last records. Those that replace them are still to come from the log.
             let from =

@@ -49,6 +49,11 @@ impl CompactionMarks {
         }
     }
 
+    /// Marks that show that there may be holes, even without a decision. A compaction below 1 removes nothing.
+    pub fn with_holes(self) -> Self {
+        Self { compacted: self.compacted.max(1), ..self }
+    }
+
     /// The marks of only the records from `first` on. Those are replaced by no earlier one.
     pub fn of_part(self, first: u64) -> Self {
         let dropped = if self.dropped > first { self.dropped } else { 0 };

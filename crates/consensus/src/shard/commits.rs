@@ -63,7 +63,7 @@ impl Shard {
     pub(super) fn write_commit(&mut self, output: &mut ShardOutput<'_>) {
         if std::mem::take(&mut self.commits.unwritten) {
             self.commits.overdue = false;
-            let hard_state = self.raw.store().hard_state();
+            let hard_state = self.trust.stored(self.raw.store().hard_state());
             output.ops.push(Op::HardState { shard: self.id, hard_state });
         }
     }

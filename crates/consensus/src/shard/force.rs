@@ -62,6 +62,7 @@ impl Shard {
         self.timeout_drawn_for = None;
         self.snapshot_since.clear();
         self.fetching.clear();
+        self.trust = super::Trust::Full;
         // Writes that are still in progress complete before this one. Until then, the new state machine has no output
         // that could be confused with theirs.
         for pending in &mut self.pending_writes {

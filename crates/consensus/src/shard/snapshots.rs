@@ -60,7 +60,9 @@ impl Shard {
         let log = &self.raw.raft.raft_log;
         let written = log.persisted == log.last_index();
         let sole_voter = self.raw.raft.promotable() && self.raw.raft.prs().is_singleton();
-        !self.snapshot_in_progress() && (written || !sole_voter)
+        !self.snapshot_in_progress()
+            && (written || !sole_voter)
+            && self.trust.supports((log.last_term(), log.last_index()))
     }
 
     /// Marks snapshots without progress as failed. A snapshot message may be lost, and `raft` would wait forever.

@@ -17,6 +17,7 @@ mod silent_faults;
 #[cfg(test)]
 mod tests;
 
+pub use inode::FileInjury;
 use inode::Inode;
 pub use silent_faults::SilentFaults;
 
@@ -156,6 +157,16 @@ impl FaultyDisk {
     pub fn flip_bit(&self, path: &str, byte: u64, bit: u8) {
         let inode = Arc::clone(self.lock().files.get(path).expect("the file to damage exists"));
         lock(&inode).flip(usize::try_from(byte).expect("a file fits memory"), bit);
+    }
+
+    /// Damages an existing file, durably and without an error.
+    pub fn injure(&self, path: &str, injury: &FileInjury) {
+        let mut state = self.lock();
+        lock(&state.files[path]).injure(injury);
+        if *injury == FileInjury::Missing {
+            state.files.remove(path);
+            state.durable_files.remove(path);
+        }
     }
 
     /// Limits the total size of all files. Writes beyond it fail with `StorageFull`.
@@ -402,7 +413,7 @@ impl FaultyFile {
 impl File for FaultyFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         let _state = self.state()?;
-        Ok(lock(&self.inode).read(buf, at))
+        lock(&self.inode).read(buf, at)
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {

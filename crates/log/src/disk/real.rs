@@ -229,6 +229,12 @@ impl File for fs::File {
         Self::sync_data(self)
     }
 
+    #[cfg(target_os = "linux")]
+    fn evict(&self, end: u64) {
+        let _optional =
+            rustix::fs::fadvise(self, 0, std::num::NonZeroU64::new(end), rustix::fs::Advice::DontNeed);
+    }
+
     fn links(&self) -> io::Result<u64> {
         // Requests no timestamps. Since Linux 6.13, reading them makes the next write update the inode, which the next sync may
         // have to write too.

@@ -5,15 +5,17 @@ use std::io;
 use std::sync::Arc;
 
 use hcube_core::ids::Incarnation;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::{Config, Log, reserve};
-use crate::disk::{Disk, File, zero};
+use crate::disk::{Disk, File, read_or_zeros, zero};
 use crate::error::OpenError;
+use crate::frame::FRAME_HEADER_BYTES;
 use crate::identity::DiskIdentity;
-use crate::recovery::{Recovery, SegmentPosition};
+use crate::recovery::{Certainty, Recovery, SegmentPosition};
 use crate::scan::{self, ScanEnd, Scanned};
 use crate::segment::{self, Allocation, BYTES_MAX, BYTES_MIN, HEADER_BYTES};
+use crate::{end_mark, small_file};
 
 /// The segments on the disk, and the salt of their frames.
 struct Found {
@@ -25,14 +27,22 @@ impl<D: Disk> Log<D> {
     /// Opens the log on a disk, or creates one on an empty disk.
     ///
     /// Cuts a torn tail, which was never acknowledged. Damage to durable data is reported in the [`Recovery`] and
-    /// left as it is: the affected shards can only be destroyed. Reads every segment that is not reclaimed yet, one
+    /// left as it is: a renewal removes it. Reads every segment that is not reclaimed yet, one
     /// at a time.
     pub fn open(disk: D, config: Config) -> Result<(Self, Recovery), OpenError> {
         let found = config.segment_bytes;
         if !(BYTES_MIN..=BYTES_MAX).contains(&found) || !found.is_multiple_of(512) {
             return Err(OpenError::SegmentBytes { found, min: BYTES_MIN, max: BYTES_MAX });
         }
-        let found = find_segments(&disk)?;
+        let mut found = find_segments(&disk)?;
+        if found.numbers.is_empty()
+            && DiskIdentity::load(&disk)?.is_some_and(|identity| identity.member.is_some())
+        {
+            // A member has had a log. Each scan reports one that lacks its first segment as damaged.
+            let number = end_mark::load(&disk, found.salt).map_or(1, |end| end.segment) + 1;
+            segment::create(&disk, number, found.salt, config.segment_bytes, Allocation::ZeroFilled)?;
+            found.numbers.push(number);
+        }
         if found.numbers.is_empty() {
             let mut log = Self::empty(disk, config, found.salt);
             log.start_segment(1)?;
@@ -48,12 +58,18 @@ impl<D: Disk> Log<D> {
         let finished = scanned.state.finish();
         log.shards = finished.shards;
         log.tombstones = finished.tombstones;
-        log.damaged = finished.damaged;
-        log.damaged_all = finished.damaged_all;
+        log.has_unmarked_damage = finished
+            .damage
+            .as_ref()
+            .is_some_and(|damage| !damage.shards.is_empty() || damage.unseen != Certainty::Exact);
         log.finish_open()?;
         let recovery = Recovery {
             shards: finished.recovered,
             tombstones: log.tombstones.keys().copied().collect(),
+            metadata_copy: finished
+                .damage
+                .as_ref()
+                .and_then(|_| small_file::load(&log.disk, small_file::METADATA_COPY).ok()),
             damage: finished.damage,
             torn_bytes,
             scanned_bytes,
@@ -82,8 +98,9 @@ impl<D: Disk> Log<D> {
             idle_marked: true,
             shards: BTreeMap::new(),
             tombstones: BTreeMap::new(),
-            damaged: BTreeMap::new(),
-            damaged_all: None,
+            has_unmarked_damage: false,
+            marked_end: None,
+            shared_end: Arc::new(Mutex::new(start)),
             reserved: BTreeSet::new(),
             switch_segment: false,
             write_heavy: false,
@@ -118,12 +135,18 @@ impl<D: Disk> Log<D> {
                 self.rewrite_unsynced(scanned.state.frontier, numbers[0])?;
                 self.drop_unusable_spares()?;
                 if !self.is_intact(head.segment)? {
-                    // This only happens if the log has no frame at all: the scan never ends behind a blank segment.
+                    // Zeros mark the end of the frames, as in a full segment.
+                    let end = u64::from(head.offset) + FRAME_HEADER_BYTES as u64;
+                    zero(&*self.file(head.segment), head.offset.into(), end)?;
+                    self.file(head.segment).sync_data()?;
                     self.drop_spares_beyond(head.segment)?;
                     self.start_segment(head.segment + 1)?;
                 }
             }
-            ScanEnd::Damaged => self.start_segment(newest + 1)?,
+            ScanEnd::Damaged => {
+                let marked = end_mark::load(&self.disk, self.salt).map_or(0, |end| end.segment);
+                self.start_segment(newest.max(marked) + 1)?;
+            }
         }
         Ok(())
     }
@@ -156,7 +179,7 @@ impl<D: Disk> Log<D> {
             let to = if number == self.head.segment { self.head.offset } else { size };
             let mut bytes = segment::blank(to.saturating_sub(from) as usize);
             let file = self.file(number);
-            file.read_exact_at(&mut bytes, from.into())?;
+            read_or_zeros(&*file, &mut bytes, from.into())?;
             file.write_at(&bytes, from.into())?;
             file.sync_data()?;
         }
@@ -193,7 +216,7 @@ impl<D: Disk> Log<D> {
         if file.len()? < raw.len() as u64 {
             return Ok(false);
         }
-        file.read_exact_at(&mut raw, 0)?;
+        read_or_zeros(&*file, &mut raw, 0)?;
         let header = segment::decode_header(&raw, number).ok().flatten();
         Ok(header.is_some_and(|header| header.bytes == self.segment_size(number)))
     }
@@ -201,6 +224,7 @@ impl<D: Disk> Log<D> {
     /// Marks everything as durable, and preallocates a segment if there is space.
     fn finish_open(&mut self) -> io::Result<()> {
         self.durable = self.head;
+        *self.shared_end.lock() = self.head;
         self.reused_below = self.newest() + 1;
         self.open_reserve()?;
         self.preallocate_segment()?;
@@ -251,7 +275,7 @@ fn read_salt<D: Disk>(disk: &D, number: u64) -> Result<Option<u64>, OpenError> {
     if file.len()? < raw.len() as u64 {
         return Ok(None);
     }
-    file.read_exact_at(&mut raw, 0)?;
+    read_or_zeros(&file, &mut raw, 0)?;
     Ok(segment::decode_header(&raw, number)?.map(|header| header.salt))
 }
 

@@ -1,11 +1,11 @@
 //! Reclaims old segments: copies the latest state that they hold to the head of the log, then removes them.
 
-use bytes::Bytes;
-use hcube_core::ids::ShardId;
+use std::sync::Arc;
 
 use super::{Log, ShardIndex};
 use crate::disk::Disk;
 use crate::error::WriteError;
+use crate::ops::HardState;
 
 /// A segment is reclaimed even from a short log if at most one in this many of its bytes has to be copied.
 const COPY_SHARE: u64 = 8;
@@ -21,7 +21,9 @@ impl<D: Disk> Log<D> {
         let old = self.reclaimable();
         for number in &old {
             // One at a time, to limit memory: the states of all shards together may be large.
-            self.copy_to_head(number + 1)?;
+            // Damage may have left a gap in the numbers.
+            let next = self.sizes.range(number + 1..).next().map_or(number + 1, |(next, _)| *next);
+            self.copy_to_head(next)?;
             self.sync()?;
             self.remove_segment(*number)?;
         }
@@ -35,9 +37,14 @@ impl<D: Disk> Log<D> {
     /// The oldest sealed segments that are pinned neither by entries nor by damage, as long as copying their latest
     /// states pays off. Without that limit an idle log with large states would copy them forever.
     pub(super) fn reclaimable(&self) -> Vec<u64> {
+        let mut hard_states = self.shards.values().filter_map(|shard| shard.hard_state);
+        if self.has_unmarked_damage
+            || hard_states.any(|(hard_state, _)| hard_state.vote == HardState::UNTRUSTED)
+        {
+            return Vec::new();
+        }
         let entries = self.shards.values().filter_map(ShardIndex::oldest_needed);
-        let damage = self.damaged.values().copied().chain(self.damaged_all);
-        let end = entries.chain(damage).chain([self.head.segment]).min().unwrap_or(self.head.segment);
+        let end = entries.chain([self.head.segment]).min().unwrap_or(self.head.segment);
         let mut excess = self.excess_segments();
         let pays_off = |(number, bytes): &(&u64, &u64)| {
             let is_excess = excess > 0;
@@ -52,7 +59,7 @@ impl<D: Disk> Log<D> {
     /// The limit is the configured number, or 0 on a full disk, plus space for twice the latest states of all shards.
     /// That makes copying a state the exception.
     pub(super) fn excess_segments(&self) -> usize {
-        let states: u64 = self.intact_shards().map(|(_, shard)| u64::from(shard.base.length)).sum();
+        let states: u64 = self.shards.values().map(|shard| u64::from(shard.base.length)).sum();
         let for_states = usize::try_from(2 * states / self.config.segment_bytes).unwrap_or(usize::MAX);
         let limit = for_states + if self.full { 0 } else { self.config.sealed_segments_target };
         let renewed = self.sizes.range(..self.head.segment.min(self.renewed_below())).count();
@@ -61,23 +68,24 @@ impl<D: Disk> Log<D> {
 
     /// Total size of the latest shard states in a segment, in bytes.
     fn base_bytes_in(&self, segment: u64) -> u64 {
-        let here = self.intact_shards().filter(|(_, shard)| shard.base.segment == segment);
-        here.map(|(_, shard)| u64::from(shard.base.length)).sum()
+        let here = self.shards.values().filter(|shard| shard.base.segment == segment);
+        here.map(|shard| u64::from(shard.base.length)).sum()
     }
 
     /// Copies everything whose latest version is below segment `end`, and marks the segments below as not needed.
     fn copy_to_head(&mut self, end: u64) -> Result<(), WriteError> {
-        let bases = self.bases_below(end)?;
+        let bases = self.shards.iter().filter(|(_, shard)| shard.base.segment < end);
+        let bases: Vec<_> = bases.map(|(id, shard)| (*id, Arc::clone(&shard.content))).collect();
         let mut builder = self.begin_batch()?;
         builder.add_low_watermark(end);
-        for (id, payload) in &bases {
-            builder.copy_base(*id, payload)?;
+        for (id, base) in &bases {
+            builder.copy_base(*id, base)?;
         }
-        for (id, shard) in self.intact_shards() {
+        for (id, shard) in &self.shards {
             if let Some((hard_state, segment)) = shard.hard_state
                 && segment < end
             {
-                builder.copy_hard_state(id, hard_state)?;
+                builder.copy_hard_state(*id, hard_state)?;
             }
         }
         for ((id, replica), _) in self.tombstones.iter().filter(|(_, segment)| **segment < end) {
@@ -87,18 +95,5 @@ impl<D: Disk> Log<D> {
         self.write_frames(&batch)?;
         self.apply_changes(batch.changes);
         Ok(())
-    }
-
-    /// Damaged shards are left out: they can only be destroyed, so their data is not copied.
-    pub(super) fn intact_shards(&self) -> impl Iterator<Item = (ShardId, &ShardIndex)> {
-        self.shards.iter().map(|(id, shard)| (*id, shard)).filter(|(id, _)| !self.damaged.contains_key(id))
-    }
-
-    fn bases_below(&self, end: u64) -> Result<Vec<(ShardId, Bytes)>, WriteError> {
-        let reader = self.reader();
-        self.intact_shards()
-            .filter(|(_, shard)| shard.base.segment < end)
-            .map(|(id, shard)| Ok((id, reader.read(shard.base).map_err(WriteError::Io)?)))
-            .collect()
     }
 }

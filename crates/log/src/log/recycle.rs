@@ -59,6 +59,7 @@ impl<D: Disk> Log<D> {
         self.recycled.len() < RECYCLED_MAX
             && number >= self.renewed_below()
             && self.segment_size(number) == bytes
+            && self.file(number).len().is_ok_and(|length| length == bytes)
             && is_unpinned()
             && has_room()
     }

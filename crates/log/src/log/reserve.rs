@@ -87,8 +87,8 @@ impl<D: Disk> Log<D> {
         let Some(file) = &self.reserve else { return Ok(()) };
         let mut first_frames = [0; 1024];
         let start = u64::from(segment::HEADER_BYTES);
-        file.read_exact_at(&mut first_frames, start)?;
-        if first_frames.iter().all(|byte| *byte == 0) {
+        if file.read_exact_at(&mut first_frames, start).is_ok() && first_frames.iter().all(|byte| *byte == 0)
+        {
             return Ok(());
         }
         // The first frames go last, so that they show after a crash that the rest may be left.

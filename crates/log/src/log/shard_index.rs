@@ -1,15 +1,17 @@
 //! In-memory index of a shard: enough to check writes and to find the segments it pins.
 
+use std::sync::Arc;
+
 use hcube_core::ids::ReplicaId;
 
-use crate::ops::{HardState, LogPosition};
+use crate::ops::{Base, HardState, LogPosition};
 
 /// The index of one replica on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShardIndex {
     pub(crate) replica: ReplicaId,
-    pub(crate) base_index: u64,
-    pub(crate) base_term: u64,
+    /// The latest base. It is copied from here, because its frame may be damaged by then. Raft shares the memory of its state.
+    pub(crate) content: Arc<Base>,
     /// Payload of the latest base frame.
     pub(crate) base: LogPosition,
     /// The latest hard state, and the segment of its frame.
@@ -29,7 +31,7 @@ pub(crate) struct EntryRun {
 impl ShardIndex {
     /// Index of the last entry, or of the base if there is none.
     pub(crate) fn last(&self) -> u64 {
-        self.runs.last().map_or(self.base_index, |run| run.last)
+        self.runs.last().map_or(self.content.index, |run| run.last)
     }
 
     /// The oldest segment with an entry above the base.
@@ -69,7 +71,13 @@ mod tests {
     fn runs_follow_appends_truncations_and_flushes() {
         let base = LogPosition { segment: 1, offset: 64, length: 0 };
         let (replica, hard_state, runs) = (ReplicaId(1), None, Vec::new());
-        let mut shard = ShardIndex { replica, base_index: 3, base_term: 1, base, hard_state, runs };
+        let mut shard = ShardIndex {
+            replica,
+            content: Arc::new(Base { index: 3, term: 1, ..Base::default() }),
+            base,
+            hard_state,
+            runs,
+        };
         assert_eq!((shard.last(), shard.oldest_needed()), (3, None));
         for (index, segment) in [(4, 1), (5, 1), (6, 2), (7, 3)] {
             shard.push(index, segment);

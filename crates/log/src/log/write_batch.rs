@@ -1,6 +1,7 @@
 //! Builds and writes batches: checks every change and assigns a position to every frame before it touches the disk.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use hcube_core::codec::length_u32;
 use hcube_core::ids::{ReplicaId, ShardId};
@@ -80,12 +81,16 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
         self.hard_state(id, hard_state)
     }
 
-    /// Adds a copy of the shard's base, with the payload that was read back.
-    pub(super) fn copy_base(&mut self, id: ShardId, payload: &'a [u8]) -> Result<(), WriteError> {
+    /// Adds a copy of the shard's base.
+    pub(super) fn copy_base(&mut self, id: ShardId, base: &'a Base) -> Result<(), WriteError> {
         let mut shard = self.shard(id)?;
-        let at = (shard.base_term, shard.base_index);
-        self.check_bytes(payload.len())?;
-        shard.base = self.push(header(FrameKind::Base, KEEP_TAIL | COPY, id, at), Vec::new(), payload);
+        let prefix = base::encode(shard.replica, base);
+        self.check_bytes(prefix.len() + base.state.len())?;
+        shard.base = self.push(
+            header(FrameKind::Base, KEEP_TAIL | COPY, id, (base.term, base.index)),
+            prefix,
+            &base.state,
+        );
         self.changes.shards.insert(id, Some(shard));
         Ok(())
     }
@@ -110,7 +115,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
     fn append(&mut self, id: ShardId, entries: &'a [Entry]) -> Result<(), WriteError> {
         let Some(first) = entries.first() else { return Ok(()) };
         let mut shard = self.shard(id)?;
-        let (lowest, next) = (shard.base_index.saturating_add(1), shard.last().saturating_add(1));
+        let (lowest, next) = (shard.content.index.saturating_add(1), shard.last().saturating_add(1));
         if !(lowest..=next).contains(&first.index) {
             return Err(WriteError::NotDense { shard: id, first: lowest, next, found: first.index });
         }
@@ -144,11 +149,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
     }
 
     fn base(&mut self, id: ShardId, replica: ReplicaId, base: &'a Base) -> Result<(), WriteError> {
-        let old = match self.shard(id) {
-            Ok(shard) => Some(shard),
-            Err(WriteError::UnknownShard(_)) => None,
-            Err(error) => return Err(error),
-        };
+        let old = self.find(id).cloned();
         if self.is_tombstoned(id, replica) {
             return Err(WriteError::Tombstoned { shard: id, replica });
         }
@@ -156,10 +157,10 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
             if old.replica != replica {
                 return Err(WriteError::OtherReplica { shard: id, held: old.replica, found: replica });
             }
-            if base.index < old.base_index {
+            if base.index < old.content.index {
                 return Err(WriteError::BaseRegressed {
                     shard: id,
-                    current: old.base_index,
+                    current: old.content.index,
                     found: base.index,
                 });
             }
@@ -174,8 +175,8 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
             &base.state,
         );
         let (hard_state, runs) = old.map_or((None, Vec::new()), |old| (old.hard_state, old.runs));
-        let (base_index, base_term) = (base.index, base.term);
-        let mut shard = ShardIndex { replica, base_index, base_term, base: position, hard_state, runs };
+        let content = Arc::new(base.clone());
+        let mut shard = ShardIndex { replica, content, base: position, hard_state, runs };
         if base.keep_tail {
             shard.flush(base.index);
         } else {
@@ -205,12 +206,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
     }
 
     fn shard(&self, id: ShardId) -> Result<ShardIndex, WriteError> {
-        let damaged = self.log.damaged.contains_key(&id) && !self.changes.shards.contains_key(&id);
-        match self.find(id) {
-            _ if damaged => Err(WriteError::Damaged(id)),
-            Some(shard) => Ok(shard.clone()),
-            None => Err(WriteError::UnknownShard(id)),
-        }
+        self.find(id).cloned().ok_or(WriteError::UnknownShard(id))
     }
 
     fn is_tombstoned(&self, id: ShardId, replica: ReplicaId) -> bool {
@@ -361,8 +357,6 @@ impl<D: Disk> Log<D> {
 
     pub(super) fn apply_changes(&mut self, changes: BatchChanges) {
         for (id, shard) in changes.shards {
-            // A damaged shard can only change by being destroyed or created again, which clears the damage.
-            self.damaged.remove(&id);
             match shard {
                 Some(shard) => self.shards.insert(id, shard),
                 None => self.shards.remove(&id),

@@ -34,6 +34,13 @@ impl<D: Disk> Content<D> {
         }
     }
 
+    pub(super) fn evict(&self) {
+        match self {
+            Self::Complete(file) => file.evict(file.len().unwrap_or_default()),
+            Self::Index(index) => index.evict(),
+        }
+    }
+
     /// Size of the complete file in bytes.
     pub(super) fn len(&self) -> io::Result<u64> {
         match self {

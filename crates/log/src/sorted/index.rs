@@ -186,6 +186,10 @@ impl<D: Disk> SortedIndex<D> {
         1 + self.segments.len()
     }
 
+    pub(super) fn evict(&self) {
+        self.segments.iter().chain([&self.file]).for_each(|file| file.evict(file.len().unwrap_or_default()));
+    }
+
     /// Size of the complete file in bytes.
     pub(super) fn len(&self) -> u64 {
         self.trailer.rows_end + self.tail_bytes

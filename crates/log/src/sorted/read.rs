@@ -12,6 +12,7 @@ use hcube_core::ids::TopicId;
 use super::content::Content;
 use super::footer::{Footer, PartitionRange};
 use super::format::{HEADER_BYTES, MAGIC, ROW_HEADER_BYTES, TRAILER_BYTES, VERSION, encode_header, row_crc};
+use super::write::add_to_footer;
 use super::{Row, SortedError, SortedFileId, SortedFileMeta};
 use crate::disk::Disk;
 use crate::segment::u32_at;
@@ -21,6 +22,8 @@ use crate::segment::u32_at;
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Maximum size of a read, unless a single row is longer.
 const READ_BYTES_MAX: usize = 256 << 10;
+/// Larger than any batch. A damaged length must not exhaust the memory.
+const ROW_BYTES_MAX: usize = 32 << 20;
 
 /// An open sorted file. Clones share the file descriptors, and any thread may read.
 #[derive(Debug)]
@@ -71,6 +74,46 @@ impl<D: Disk> SortedFile<D> {
         Ok(Self { shared: Arc::new(Shared { meta, content, footer, rows_end }) })
     }
 
+    /// Opens a file whose header or footer is damaged, or whose end is missing. It has the rows before the first unreadable one.
+    pub fn salvage(disk: &D, meta: SortedFileMeta) -> Result<Self, SortedError> {
+        let content = Content::open(disk, meta.id)?;
+        let header = read_range(&content, 0..HEADER_BYTES).map(|raw| check_header(&raw, meta.id));
+        if let Ok(Err(other @ SortedError::Other { .. })) = header {
+            return Err(other);
+        }
+        let mut file = Self {
+            shared: Arc::new(Shared { meta, content, footer: Footer::default(), rows_end: meta.bytes }),
+        };
+        let mut footer = Footer::default();
+        let mut start = HEADER_BYTES;
+        for row in file.rows().map_while(Result::ok) {
+            let end = start + (ROW_HEADER_BYTES + row.batch.len()) as u64;
+            add_to_footer(&mut footer, &row, start, end)
+                .map_err(|source| SortedError::Io { id: meta.id, source })?;
+            start = end;
+        }
+        let shared = Arc::get_mut(&mut file.shared).expect("its only reader has ended");
+        shared.footer = footer;
+        shared.rows_end = start;
+        Ok(file)
+    }
+
+    /// Drops the file from the page cache.
+    pub fn evict(&self) {
+        self.shared.content.evict();
+    }
+
+    /// The first offset after this one from which [`Self::range`] returns a row.
+    pub fn next_readable(&self, topic: TopicId, partition: u16, offset: u64) -> Option<u64> {
+        let range = self.partitions().get(&(topic, partition))?;
+        let first = range.index.partition_point(|point| point.base_offset <= offset).saturating_sub(1);
+        range.index[first..].iter().find_map(|point| {
+            let mut rows = self.rows_within(point.position..range.end);
+            let offsets = std::iter::from_fn(|| rows.read_past_damage().0.ok()).map(|row| row.base_offset);
+            offsets.into_iter().find(|base_offset| *base_offset > offset)
+        })
+    }
+
     pub fn meta(&self) -> SortedFileMeta {
         self.shared.meta
     }
@@ -105,11 +148,15 @@ impl<D: Disk> SortedFile<D> {
             return Ok(None);
         }
         let after = range.index.partition_point(|point| point.timestamp_ms < timestamp_ms);
-        let start = range.index[after.saturating_sub(1)].position;
-        for row in self.rows_within(start..range.end) {
-            let row = row?;
-            if row.timestamp_ms >= timestamp_ms {
-                return Ok(Some(row.base_offset));
+        let start = range.index[after.saturating_sub(1)];
+        let mut next = start.base_offset;
+        for row in self.rows_within(start.position..range.end) {
+            match row {
+                Ok(row) if row.timestamp_ms >= timestamp_ms => return Ok(Some(row.base_offset)),
+                Ok(row) => next = row.end_offset(),
+                // The reader may have a copy of this row elsewhere.
+                Err(error) if error.is_damage() => return Ok(Some(next)),
+                Err(error) => return Err(error),
             }
         }
         Ok(None)
@@ -163,10 +210,19 @@ impl<D: Disk> Iterator for Rows<D> {
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.ended && self.position < self.end {
-            let row = self.read_row();
-            self.ended = row.as_ref().map_or(true, |row| row.base_offset >= self.offsets.end);
+            let row = match self.read_past_damage() {
+                // Damage before the first offset does not matter.
+                (Ok(row), Some(damage))
+                    if self.offsets.start == 0 || row.base_offset > self.offsets.start =>
+                {
+                    Err(damage)
+                }
+                (Err(_), Some(damage)) => Err(damage),
+                (row, _) => row,
+            };
+            self.ended = row.as_ref().map_or(true, |row| row.end_offset() >= self.offsets.end);
             match row {
-                Ok(row) if self.ended || row.end_offset() <= self.offsets.start => {}
+                Ok(row) if row.base_offset >= self.offsets.end || row.end_offset() <= self.offsets.start => {}
                 row => return Some(row),
             }
         }
@@ -175,6 +231,15 @@ impl<D: Disk> Iterator for Rows<D> {
 }
 
 impl<D: Disk> Rows<D> {
+    /// Reads the next row. If its checksum is wrong, tries the row that its length leads to, and returns the error beside that.
+    fn read_past_damage(&mut self) -> (Result<Row, SortedError>, Option<SortedError>) {
+        let before = self.position;
+        match self.read_row() {
+            Err(damage) if self.position > before => (self.read_row(), Some(damage)),
+            row => (row, None),
+        }
+    }
+
     fn read_row(&mut self) -> Result<Row, SortedError> {
         let id = self.file.shared.meta.id;
         let damaged = SortedError::Damaged { id, at: self.position };
@@ -184,13 +249,12 @@ impl<D: Disk> Rows<D> {
         let mut length = [0; 4];
         length.copy_from_slice(&self.buffer[..4]);
         let bytes = ROW_HEADER_BYTES + u32::from_le_bytes(length) as usize;
-        if !self.fill(bytes)? {
+        if bytes > ROW_BYTES_MAX || !self.fill(bytes)? {
             return Err(damaged);
         }
         let raw = self.buffer.split_to(bytes).freeze();
-        let row = decode_row(raw).ok_or(damaged)?;
         self.position += bytes as u64;
-        Ok(row)
+        decode_row(raw).ok_or(damaged)
     }
 
     /// Fills the buffer to at least this many bytes. Returns false if the rows end before.
@@ -204,9 +268,14 @@ impl<D: Disk> Rows<D> {
         let want = bytes.max(self.read_bytes).min(left);
         self.read_bytes = READ_BYTES_MAX.min(2 * self.read_bytes);
         self.buffer.resize(want, 0);
-        content
-            .read_exact_at(&mut self.buffer[have..], self.position + have as u64)
-            .map_err(|source| SortedError::Io { id: meta.id, source })?;
+        let at = self.position + have as u64;
+        if content.read_exact_at(&mut self.buffer[have..], at).is_err() {
+            // The error may be in the bytes that were read ahead.
+            self.buffer.truncate(bytes);
+            content
+                .read_exact_at(&mut self.buffer[have..], at)
+                .map_err(|source| SortedError::Io { id: meta.id, source })?;
+        }
         Ok(true)
     }
 }

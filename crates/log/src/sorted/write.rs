@@ -133,12 +133,20 @@ pub fn write_index<D: Disk>(
 }
 
 /// Removes the index of a sorted file and the links to its segments. Does nothing if it does not exist.
-pub(super) fn remove_index<D: Disk>(disk: &D, id: SortedFileId) -> io::Result<()> {
-    let pinned = index::pinned_segments(disk, id);
+pub(super) fn remove_index<D: Disk>(disk: &D, id: SortedFileId, was_complete: bool) -> io::Result<()> {
+    let pinned: Vec<u64> = match index::pinned_segments(disk, id) {
+        Some(pinned) => pinned.iter().map(|segment| segment.number).collect(),
+        None if was_complete => Vec::new(),
+        // The index may be damaged or missing.
+        None => {
+            let names = disk.list(DIR)?;
+            let pins = names.iter().filter_map(|name| SortedFileId::with_pinned_segment(name));
+            pins.filter(|(of, _)| *of == id).map(|(_, segment)| segment).collect()
+        }
+    };
     remove_if_exists(disk, &id.index_path())?;
-    // If the index cannot be read, the next start finds the links.
-    for segment in pinned.into_iter().flatten() {
-        remove_if_exists(disk, &id.pin_path(segment.number))?;
+    for segment in pinned {
+        remove_if_exists(disk, &id.pin_path(segment))?;
     }
     disk.sync_dir(DIR)
 }
@@ -295,7 +303,7 @@ fn encode_row_header(row: &Row) -> io::Result<[u8; ROW_HEADER_BYTES]> {
     Ok(header)
 }
 
-fn add_to_footer(footer: &mut Footer, row: &Row, start: u64, end: u64) -> io::Result<()> {
+pub(super) fn add_to_footer(footer: &mut Footer, row: &Row, start: u64, end: u64) -> io::Result<()> {
     let point = IndexPoint { base_offset: row.base_offset, timestamp_ms: row.timestamp_ms, position: start };
     let key = (row.topic, row.partition);
     if row.records == 0 || row.base_offset.checked_add(row.records.into()).is_none() {

@@ -1,13 +1,11 @@
-//! Bit flips: damage is reported and never repaired silently.
-
-use std::collections::BTreeSet;
+//! Damage is reported with the shards that may have lost something.
 
 use hcube_core::ids::{Incarnation, ReplicaId, ShardId};
 use hcube_core::rng::Rng;
-use hcube_log::disk::faulty::FaultyDisk;
+use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
 use hcube_log::disk::{Disk, File};
 use hcube_log::identity::DiskIdentity;
-use hcube_log::{DamageScope, Log, Op, OpenError, Recovery, WriteError};
+use hcube_log::{Certainty, HardState, Log, Op, OpenError, Recovery};
 
 use crate::model::{Model, SMALL, State, append, create, flush, open, vote};
 
@@ -77,11 +75,11 @@ fn every_bit_flip_before_the_idle_frame_is_reported_for_the_affected_shard() {
             };
             // Damage to a shard that was destroyed later is ignored.
             let Some(damage) = recovery.damage else { continue };
-            match damage.scope {
-                DamageScope::All => all += 1,
-                DamageScope::Shards(shards) if shards.is_empty() => harmless += 1,
-                DamageScope::Shards(shards) => {
-                    assert_eq!(shards.len(), 1);
+            match damage.shards.len() {
+                _ if damage.unseen != Certainty::Exact => all += 1,
+                0 => harmless += 1,
+                shards => {
+                    assert_eq!(shards, 1);
                     named += 1;
                 }
             }
@@ -101,8 +99,18 @@ fn check(log: &Log<FaultyDisk>, recovery: &Recovery, model: &State, segment: u64
     // A damaged first frame is detected at the end of the previous segment.
     assert!(damage.positions.iter().all(|position| (segment - 1..=segment).contains(&position.segment)));
     for (id, shard) in &model.shards {
-        if !damage.concerns(*id) {
-            assert_eq!(found.shards.get(id), Some(shard), "segment {segment}, byte {byte}");
+        let Some(salvage) = damage.shards.get(id) else {
+            // Without its last base, a shard has the earlier one and more entries.
+            let trusted = &found.shards[id];
+            assert_eq!(trusted.hard_state, shard.hard_state, "segment {segment}, byte {byte}");
+            assert!(trusted.entries.ends_with(&shard.entries), "segment {segment}, byte {byte}");
+            continue;
+        };
+        if salvage.certainty == Certainty::Exact {
+            assert!(
+                salvage.term >= shard.hard_state.term && salvage.last.1 >= 12,
+                "segment {segment}, byte {byte}"
+            );
         }
     }
 }
@@ -130,53 +138,53 @@ fn bit_flip_in_the_last_batch_looks_like_a_torn_tail_until_the_log_was_idle() {
 }
 
 #[test]
-fn damaged_shard_can_only_be_replaced() {
-    let (disk, model) = recorded();
-    let reader_position = {
-        let (log, recovery) = open_damaged(&disk.fork());
-        drop(log);
-        recovery.shards[&ShardId(1)].entries[0].position
-    };
-    disk.flip_bit(&path(reader_position.segment), reader_position.offset.into(), 0);
-    let (mut log, recovery) = open_damaged(&disk);
-    assert_eq!(recovery.damage.unwrap().scope, DamageScope::Shards(BTreeSet::from([ShardId(1)])));
-    assert!(log.reader().read(reader_position).is_err());
-    for op in [append(1, 13..=13, 5), vote(1, 9, 1), flush(1, 11, 12)] {
-        assert!(matches!(log.write(&[op]), Err(WriteError::Damaged(ShardId(1)))));
+fn a_damaged_shard_keeps_its_later_entries_until_it_is_trusted_again() {
+    let (disk, _) = recorded();
+    let shard = ShardId(1);
+    let position = open_damaged(&disk.fork()).1.shards[&shard].entries[0].position;
+    disk.flip_bit(&path(position.segment), position.offset.into(), 0);
+    for _ in 0..2 {
+        let (mut log, recovery) = open_damaged(&disk);
+        let damage = recovery.damage.unwrap();
+        assert!(damage.shards.keys().eq([&shard]));
+        let salvage = &damage.shards[&shard];
+        assert_eq!((salvage.certainty, salvage.last.1), (Certainty::Exact, 12));
+        assert!((2..=12).all(|index| salvage.spare.contains_key(&index)));
+        assert_eq!(log.reader().find_damage(&mut || true), Some(position.segment));
+        let hard_state = recovery.shards[&shard].hard_state;
+        assert_eq!(hard_state.vote, HardState::UNTRUSTED);
+        log.write(&[Op::HardState { shard, hard_state }, append(1, 1..=1, 5), flush(2, 21, 12)]).unwrap();
+        assert_eq!(log.reclaim().unwrap(), 0);
     }
-    log.write(&[append(2, 13..=13, 5)]).unwrap();
-    assert_eq!(log.reclaim().unwrap(), 0, "damage pins its segment");
-    log.write(&[Op::Destroy { shard: ShardId(1), replica: ReplicaId(11) }]).unwrap();
-    assert!(matches!(log.write(&[create(1, 11)]), Err(WriteError::Tombstoned { .. })));
-    log.write(&[create(1, 12), append(1, 1..=1, 5), flush(2, 21, 13)]).unwrap();
+    let (mut log, _) = open_damaged(&disk);
+    log.write(&[append(1, 1..=13, 5), vote(1, 9, 1)]).unwrap();
     log.sync().unwrap();
-    let (mut log, state) = open(&disk);
-    assert_eq!(state.shards[&ShardId(1)].entries.len(), 1);
-    assert_eq!(state.shards[&ShardId(2)].hard_state, model.now.shards[&ShardId(2)].hard_state);
+    assert!(!open_damaged(&disk.fork()).1.damage.unwrap().concerns(shard));
     assert!(log.reclaim().unwrap() > 0);
-    assert_eq!(open(&disk).1, state);
+    assert_eq!(log.reader().find_damage(&mut || true), None);
+    assert_eq!(open(&disk).1.shards[&shard].entries.len(), 13);
 }
 
 #[test]
-fn damage_to_all_shards_is_reported_at_each_open() {
-    let (disk, _) = recorded();
-    let (_, recovery) = open_damaged(&disk.fork());
-    let position = recovery.shards[&ShardId(1)].entries[1].position;
-    // The length field of its frame: the header becomes invalid.
-    disk.flip_bit(&path(position.segment), u64::from(position.offset) - 40, 0);
-    for _ in 0..2 {
-        let (_, recovery) = open_damaged(&disk);
-        assert_eq!(recovery.damage.unwrap().scope, DamageScope::All);
+fn the_end_mark_shows_that_the_end_is_lost() {
+    for injury in [
+        FileInjury::Missing,
+        FileInjury::Cut(0),
+        FileInjury::Cut(300),
+        FileInjury::Zeros(64..4096),
+        FileInjury::ReadError(100),
+    ] {
+        let (disk, _) = recorded();
+        open(&disk).0.mark_end();
+        disk.injure(&path(3), &injury);
+        for _ in 0..2 {
+            let (mut log, recovery) = open_damaged(&disk);
+            let shard = ShardId(1);
+            assert_eq!(recovery.damage.unwrap().shards[&shard].certainty, Certainty::Unknown, "{injury:?}");
+            log.write(&[Op::HardState { shard, hard_state: recovery.shards[&shard].hard_state }]).unwrap();
+            log.sync().unwrap();
+        }
     }
-    let (mut log, _) = open_damaged(&disk);
-    for (shard, replica) in [(1, 11), (2, 21), (3, 31)] {
-        log.write(&[Op::Destroy { shard: ShardId(shard), replica: ReplicaId(replica) }]).unwrap();
-    }
-    log.write(&[create(1, 12)]).unwrap();
-    log.sync().unwrap();
-    let (mut log, recovery) = open_damaged(&disk);
-    assert_eq!(recovery.damage.unwrap().scope, DamageScope::All);
-    assert_eq!(log.reclaim().unwrap(), 0, "damage pins its segment");
 }
 
 #[test]
@@ -185,9 +193,9 @@ fn missing_segment_is_damage() {
         let (disk, _) = recorded();
         disk.remove(&path(segment)).unwrap();
         let (_, recovery) = open_damaged(&disk);
-        assert_eq!(recovery.damage.unwrap().scope, DamageScope::All, "segment {segment}");
+        assert_eq!(recovery.damage.unwrap().unseen, Certainty::Unknown, "segment {segment}");
         let (_, recovery) = open_damaged(&disk);
-        assert_eq!(recovery.damage.unwrap().scope, DamageScope::All, "segment {segment} again");
+        assert_eq!(recovery.damage.unwrap().unseen, Certainty::Unknown, "segment {segment} again");
     }
 }
 
@@ -202,14 +210,14 @@ fn log_continues_after_a_damaged_end() {
         disk.flip_bit(&path(3), byte, 2);
     }
     let (mut log, recovery) = open_damaged(&disk);
-    assert_eq!(recovery.damage.unwrap().scope, DamageScope::All);
+    assert_eq!(recovery.damage.unwrap().unseen, Certainty::Unknown);
     for (shard, replica) in [(1, 11), (2, 21), (3, 31)] {
         log.write(&[Op::Destroy { shard: ShardId(shard), replica: ReplicaId(replica) }]).unwrap();
     }
-    log.write(&[create(1, 12), append(1, 1..=2, 50)]).unwrap();
+    log.write(&[create(1, 12), append(1, 1..=2, 50), vote(1, 1, 1)]).unwrap();
     log.sync().unwrap();
     let (_, recovery) = open_damaged(&disk);
-    assert_eq!(recovery.damage.unwrap().scope, DamageScope::All);
+    assert_eq!(recovery.damage.unwrap().unseen, Certainty::Unknown);
     assert_eq!(recovery.shards[&ShardId(1)].entries.len(), 2);
 }
 

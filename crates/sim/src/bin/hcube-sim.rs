@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_sim::{Scenario, run, run_compacted, run_transactional, run_with_ill_peer};
+use hcube_sim::{Scenario, run, run_compacted, run_damaged, run_transactional, run_with_ill_peer};
 
 /// Command line arguments.
 struct Args {
@@ -33,6 +33,7 @@ fn main() -> std::io::Result<()> {
             run_compacted(&scenario),
             run_transactional(&scenario),
             run_with_ill_peer(&scenario),
+            run_damaged(&scenario),
         );
         return writeln!(std::io::stdout(), "{reports:#?}");
     }
@@ -88,7 +89,7 @@ fn run_many(args: &Args) -> std::io::Result<()> {
                         if args.only_transactions {
                             return committed;
                         }
-                        let _checked = run_compacted(&scenario);
+                        let _checked = (run_compacted(&scenario), run_damaged(&scenario));
                         committed + run(&scenario).commits
                     };
                     match catch_unwind(AssertUnwindSafe(run_all)) {

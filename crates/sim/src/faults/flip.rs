@@ -1,9 +1,9 @@
-//! Bit flips in durable data, limited so that no acknowledged record may be lost.
+//! Bit flips in the log below [`hcube_core::feature::REPAIR`], limited so that no acknowledged record may be lost.
 
 use std::collections::BTreeSet;
 
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_log::{DamageScope, Log};
+use hcube_log::{Certainty, Log};
 
 use crate::admin::Administrator;
 use crate::simulation::Simulation;
@@ -42,6 +42,7 @@ pub(super) fn flip(sim: &mut Simulation, admin: &mut Administrator, at: usize) -
         return false;
     };
     sim.machines[at].disk.flip_bit(&bit.path, bit.byte, bit.bit);
+    sim.machines[at].was_injured = true;
     match effect {
         Effect::Replicas(hit) => {
             sim.counters.damaged += hit.len() as u64;
@@ -90,10 +91,11 @@ fn effect(sim: &Simulation, at: usize, bit: &Bit) -> Option<Effect> {
     let before = open(whole).ok()?;
     let whole_disk = || sim.may_lose(at).then_some(Effect::WholeDisk);
     let Ok(after) = open(damaged) else { return whole_disk() };
-    let shards = match after.damage.as_ref().map(|damage| &damage.scope) {
-        Some(DamageScope::All) => return whole_disk(),
-        Some(DamageScope::Shards(shards)) if shards.contains(&ShardId::META) => return whole_disk(),
-        Some(DamageScope::Shards(shards)) => shards.clone(),
+    let shards = match &after.damage {
+        Some(damage) if damage.unseen != Certainty::Exact || damage.concerns(ShardId::META) => {
+            return whole_disk();
+        }
+        Some(damage) => damage.shards.keys().copied().collect(),
         None => BTreeSet::new(),
     };
     let others_stay = before

@@ -64,9 +64,6 @@ impl CommittedEntries {
         let Some(process) = machine.process() else { return };
         let reader = process.log.reader();
         for (shard, found) in &recovery.shards {
-            if recovery.damage.as_ref().is_some_and(|damage| damage.concerns(*shard)) {
-                continue;
-            }
             let RecoveredShard { replica, base, entries, hard_state } = found;
             let digest = |entry: &hcube_log::RecoveredEntry| {
                 let data = reader.read(entry.position).expect("what was recovered can be read");

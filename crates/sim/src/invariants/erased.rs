@@ -21,7 +21,12 @@ pub(crate) fn names(bytes: &[u8]) -> impl Iterator<Item = String> {
 pub(crate) fn find(disk: &FaultyDisk, removed: &BTreeSet<String>) -> Option<(String, String)> {
     disk.files().into_iter().find_map(|(path, bytes)| {
         let mut content = vec![0; usize::try_from(bytes).expect("small")];
-        disk.open(&path).and_then(|file| file.read_exact_at(&mut content, 0)).expect("the faults have ended");
+        // A read error may remain among bytes that are not in use.
+        let file = disk.open(&path).expect("it is listed");
+        (0..)
+            .step_by(512)
+            .zip(content.chunks_mut(512))
+            .for_each(|(at, block)| _ = file.read_exact_at(block, at));
         let name = names(&content).find(|name| removed.contains(name))?;
         Some((path, name))
     })

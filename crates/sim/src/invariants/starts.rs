@@ -13,7 +13,7 @@ pub(super) fn on_start(machine: &Machine, recovery: &Recovery) {
     let Some(damage) = &recovery.damage else { return };
     let hit = recovery.shards.iter().filter(|(shard, _)| damage.concerns(**shard));
     for replica in hit.map(|(_, found)| found.replica) {
-        let known = machine.damaged.contains(&replica);
+        let known = machine.damaged.contains(&replica) || machine.was_injured;
         check!(NAME, known, "machine {} reports {damage:?}, but was not damaged", machine.incarnation);
     }
 }

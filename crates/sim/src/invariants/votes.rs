@@ -27,7 +27,9 @@ impl Votes {
         );
         let durable = machine.process().and_then(|process| process.durable.get(&envelope.shard));
         let kept = durable.is_some_and(|hard_state| {
-            hard_state.term > term || (hard_state.term == term && hard_state.vote == candidate.0)
+            hard_state.term > term
+                || (hard_state.term == term
+                    && [candidate.0, hcube_log::HardState::UNTRUSTED].contains(&hard_state.vote))
         });
         check!(
             "votes are durable before they are sent",

@@ -6,7 +6,9 @@ use hcube_broker::slot::{ChunkLocation, SlotStateMachine};
 use hcube_broker::{BatchSource, PartitionId, ReadPlan};
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::disk::faulty::FaultyDisk;
-use hcube_log::{Log, RecoveredShard};
+use hcube_log::identity::DiskIdentity;
+use hcube_log::sorted::SortedFile;
+use hcube_log::{Log, RecoveredShard, small_file};
 use hcube_storage::Storage;
 
 use super::Machine;
@@ -21,6 +23,49 @@ pub(crate) struct AcknowledgedBatch<'a> {
 }
 
 impl Machine {
+    /// Whether a power failure now would leave a disk without damage.
+    pub fn is_whole(&self, config: &hcube_log::Config) -> bool {
+        let disk = self.disk.durable_fork();
+        let has_small_files = small_file::load(&disk, small_file::METADATA_COPY).is_ok()
+            && matches!(DiskIdentity::load(&disk), Ok(Some(_)));
+        let has_whole_segments = disk
+            .files()
+            .iter()
+            .all(|(path, bytes)| !path.ends_with(".wal") || *bytes == config.segment_bytes);
+        let Ok((log, recovery)) = Log::open(disk.clone(), config.clone()) else { return false };
+        let storage = Storage::new(disk.clone(), log.reader());
+        let is_readable = |found: &RecoveredShard| {
+            let slot = SlotStateMachine::decode(&found.base.state).expect("a valid state");
+            let mut chunks =
+                slot.partitions().flat_map(|(id, state)| state.chunks().map(move |chunk| (id, chunk)));
+            chunks.all(|(partition, chunk)| {
+                let file = *found
+                    .base
+                    .files
+                    .iter()
+                    .find(|file| chunk.location == ChunkLocation::File(file.id))
+                    .expect("a base lists its files");
+                let sources = vec![BatchSource::File { file, end: chunk.end, newest_ms: u64::MAX }];
+                let plan = ReadPlan {
+                    partition,
+                    from: chunk.first,
+                    log_start: 0,
+                    timestamp_ms: 0,
+                    max_bytes: u64::MAX,
+                    max_records: u64::MAX,
+                    keeps_holes: true,
+                    sources,
+                    filter: Default::default(),
+                };
+                SortedFile::open(&disk, file).is_ok() && storage.read(&plan).is_ok()
+            })
+        };
+        has_small_files
+            && has_whole_segments
+            && recovery.damage.is_none()
+            && recovery.shards.iter().all(|(shard, found)| *shard == ShardId::META || is_readable(found))
+    }
+
     /// Whether the batch would survive on this replica if the power failed now.
     pub fn holds_durably(
         &self,

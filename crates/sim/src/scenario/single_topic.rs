@@ -15,7 +15,7 @@ use crate::faults;
 use crate::invariants::access::set_quotas;
 use crate::machine::NEW_LEVEL;
 use crate::simulation::Simulation;
-use crate::streams::once_in;
+use crate::streams::{once_in, pick};
 
 /// Two of three partitions share a slot.
 pub(super) const SLOTS: u16 = 2;
@@ -81,6 +81,11 @@ impl FaultPhase {
         admin.run(sim, &targets);
         if once_in(&mut sim.streams.faults, 25) {
             faults::inject(sim, admin);
+        }
+        if once_in(&mut sim.streams.faults, 50)
+            && let Some(at) = pick(&mut sim.streams.faults, &targets)
+        {
+            faults::injury::injure(sim, at);
         }
         keep_away(sim, &mut self.absence, self.absence_us_max);
         Some(targets)

@@ -70,6 +70,7 @@ impl Simulation {
                 }
             }
             Action::Read { token, plan } => self.schedule_job(at, Job::Read(token, plan)),
+            Action::Repair(job) => self.schedule_job(at, Job::Repair(job)),
             Action::Fetch(fetch) => self.schedule_job(at, Job::Fetch(fetch)),
             Action::Flush(flush) => self.schedule_job(at, Job::Flush(flush)),
             Action::Compact(step) => {

@@ -9,6 +9,7 @@ use hcube_storage::Storage;
 use super::{ScheduledEvent, Simulation};
 use crate::counters::EventCounters;
 use crate::injected_bug::InjectedBug;
+use crate::invariants::check;
 
 /// Interval for checking a full disk again, in microseconds.
 const FULL_DISK_US: u64 = 200_000;
@@ -19,6 +20,7 @@ pub(crate) enum Job {
     Read(ReadToken, ReadPlan),
     Fetch(hcube_consensus::Fetch),
     Flush(Flush),
+    Repair(hcube_broker::damage::RepairJob),
     Compact(hcube_broker::compaction::CompactionStep),
     Receive(SortedFileId, PartitionId, Vec<StoredBatch>, bool),
 }
@@ -146,12 +148,42 @@ impl Simulation {
 
     pub(super) fn run_job(&mut self, at: usize, job: Job) {
         let Some(process) = self.machines[at].process() else { return };
-        let event = execute(&process.storage, &self.machines[at].disk, job, &mut self.counters);
+        let Some(event) = execute(&process.storage, &self.machines[at].disk, job, &mut self.counters) else {
+            return;
+        };
         let underused = process.storage.take_underused_segment().ok().flatten();
         self.handle_event(at, event);
         if let Some(file) = underused.filter(|_| !self.keeps_pinned_segments) {
             self.counters.underused_segments += 1;
             self.handle_event(at, Event::UnderusedSegment(file));
+        }
+    }
+
+    /// Reports failed reads, and notices when an injured disk is whole again.
+    pub(super) fn watch_repairs(&mut self, at: usize) {
+        let failed = self.machines[at].process().map(|process| process.storage.take_failed_reads());
+        failed.into_iter().flatten().for_each(|event| self.handle_event(at, Event::Repair(event)));
+        let machine = &self.machines[at];
+        let Some(process) = machine.process().filter(|process| process.ticks % 10 == 9) else { return };
+        let report = process.peer.status().damage;
+        check!(
+            "only records without a copy are lost",
+            report.lost.is_empty() || self.expects_loss,
+            "machine {at}: {report:?}"
+        );
+
+        check!(
+            "only injured disks have damage",
+            report.found == 0 || machine.was_injured,
+            "machine {at}: {report:?}"
+        );
+        if machine.is_injured
+            && report.found == report.repaired
+            && report.untrusted_replicas == 0
+            && machine.is_whole(&self.log_config)
+        {
+            self.machines[at].is_injured = false;
+            self.counters.repairs += 1;
         }
     }
 
@@ -181,8 +213,9 @@ fn execute(
     disk: &FaultyDisk,
     job: Job,
     counters: &mut EventCounters,
-) -> Event {
-    match job {
+) -> Option<Event> {
+    Some(match job {
+        Job::Repair(job) => Event::Repair(storage.repair(job, || true)?),
         Job::Read(token, plan) => Event::ReadDone { token, result: storage.read(&plan) },
         Job::Fetch(fetch) => {
             counters.fetches += 1;
@@ -204,5 +237,5 @@ fn execute(
             counters.received_batches += batches.len() as u64;
             Event::Received { file, result: storage.receive(file, partition, batches, is_last) }
         }
-    }
+    })
 }

@@ -64,7 +64,11 @@ impl Simulation {
     /// Whether a replica is neither lost nor damaged.
     fn is_intact(&self, replica: ReplicaId) -> bool {
         let machine = self.invariants.placement.node_of(replica).and_then(|node| self.machine_of_node(node));
-        machine.is_some_and(|at| !self.machines[at].lost && !self.machines[at].damaged.contains(&replica))
+        machine.is_some_and(|at| {
+            !self.machines[at].lost
+                && !self.machines[at].is_injured
+                && !self.machines[at].damaged.contains(&replica)
+        })
     }
 
     fn is_on(&self, replica: ReplicaId, at: usize) -> bool {
@@ -97,7 +101,9 @@ impl Simulation {
         let damaged = |replica: &hcube_core::meta::Replica| !self.is_intact(replica.id);
         let listed =
             self.newest_meta().shards().any(|(_, placement)| placement.replicas().any(|r| damaged(&r)));
-        listed || (0..self.machines.len()).any(|at| self.machines[at].lost && self.is_member(at))
+        listed
+            || (0..self.machines.len())
+                .any(|at| (self.machines[at].lost || self.machines[at].is_injured) && self.is_member(at))
     }
 
     /// Whether all acknowledged records survive the loss of a machine's disk.

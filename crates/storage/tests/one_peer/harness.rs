@@ -170,6 +170,7 @@ impl SinglePeer {
                 self.log.renew();
                 None
             }
+            Action::Repair(job) => self.storage.repair(job, || true).map(Event::Repair),
             // Messages to members that never start.
             Action::Send { .. } => None,
             other => panic!("unexpected action of a single peer: {other:?}"),

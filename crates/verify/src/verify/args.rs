@@ -24,6 +24,9 @@ pub struct VerifyArgs {
     /// Kill a peer and delete its data, so that it is restored from the others
     #[arg(long)]
     pub wipe: bool,
+    /// Damage files of running and of killed peers this many times: flipped bits, zeros, cut and missing files; the run lasts until all are repaired
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "100", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub damage: Option<u32>,
     /// Add and remove peers, one at a time, between these numbers, such as 3..8
     #[arg(long, value_name = "A..B", value_parser = parse_scale)]
     pub scale: Option<Scale>,

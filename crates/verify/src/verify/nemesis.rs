@@ -35,20 +35,31 @@ pub struct FaultRecord {
 
 /// The peers of a run, their proxies, and the record of all faults.
 pub struct Nemesis<'o> {
-    fleet: Mutex<Fleet>,
+    pub fleet: Mutex<Fleet>,
+    /// Held from the loss of data until its repair, so that only one peer lacks any.
+    pub data_loss: Mutex<()>,
     proxies: Option<Proxies>,
     begun: Instant,
     /// Minimum number of peers; the peers below it never leave.
-    min: u16,
+    pub min: u16,
     records: Lock<Vec<FaultRecord>>,
     problems: Lock<Vec<String>>,
-    output: &'o Output,
+    pub output: &'o Output,
 }
 
 impl<'o> Nemesis<'o> {
     pub fn new(fleet: Fleet, proxies: Option<Proxies>, min: u16, output: &'o Output) -> Self {
         let (fleet, records, problems) = (Mutex::new(fleet), Lock::default(), Lock::default());
-        Self { fleet, proxies, begun: Instant::now(), min, records, problems, output }
+        Self {
+            fleet,
+            data_loss: Mutex::default(),
+            proxies,
+            begun: Instant::now(),
+            min,
+            records,
+            problems,
+            output,
+        }
     }
 
     pub fn begun(&self) -> Instant {
@@ -156,6 +167,7 @@ impl<'o> Nemesis<'o> {
     }
 
     async fn inject_one(&self, scheduled: &ScheduledFault) -> anyhow::Result<()> {
+        let _alone = if scheduled.fault == Fault::Wipe { Some(self.data_loss.lock().await) } else { None };
         let hold_ms = scheduled.duration_ms;
         let peers: Vec<Vertex> = match scheduled.fault {
             // A peer that is leaving cannot be replaced.
@@ -340,7 +352,7 @@ impl<'o> Nemesis<'o> {
         }
     }
 
-    fn record(&self, description: String, from_ms: u64) {
+    pub fn record(&self, description: String, from_ms: u64) {
         let until_ms = self.now_ms();
         let mut records = self.records.lock();
         records.push(FaultRecord { description, from_ms, until_ms });

@@ -6,6 +6,7 @@ use hcube_cli_common::output::{Output, Table, grouped};
 use serde::Serialize;
 
 use super::check::Violations;
+use super::damage::InjuryCounts;
 use super::history::History;
 use super::keys::KeysReport;
 use super::load_state::LoadResult;
@@ -42,6 +43,8 @@ pub struct Report {
     compaction: KeysReport,
     /// `None` without `--transactions`.
     transactions: Option<TransactionsReport>,
+    /// `None` without `--damage`.
+    damage: Option<InjuryCounts>,
     violations: Violations,
     /// Errors other than violated guarantees.
     problems: Vec<String>,
@@ -96,6 +99,7 @@ impl Report {
             replicas: history.replicas.values().map(|replicas| replicas.len() as u64).sum(),
             compaction,
             transactions: None,
+            damage: None,
             violations,
             problems,
             data_dir: None,
@@ -111,6 +115,10 @@ impl Report {
         Self { transactions, ..self }
     }
 
+    pub fn with_damage(self, damage: Option<InjuryCounts>) -> Self {
+        Self { damage, ..self }
+    }
+
     /// Sets the directory where data and logs were kept.
     pub fn set_data_dir(&mut self, dir: PathBuf) {
         self.data_dir = Some(dir);
@@ -124,6 +132,9 @@ impl Report {
         output.line(self.compaction_summary().as_bytes())?;
         if let Some(transactions) = &self.transactions {
             output.line(transactions_summary(transactions).as_bytes())?;
+        }
+        if let Some(damage) = &self.damage {
+            output.line(damage.to_string().as_bytes())?;
         }
         let counts = self.violations.counts().into_iter().filter(|(_, count)| *count > 0);
         for (name, count) in counts {

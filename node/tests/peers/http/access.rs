@@ -87,6 +87,9 @@ fn required(endpoint: &Route) -> Required {
         | Op::RemoveMember
         | Op::AlterCluster
         | Op::UnsafeRecover
+        | Op::DescribeScrub
+        | Op::StartScrub
+        | Op::SkipLost
         | Op::SetReadReplicas
         | Op::DescribeBalancing
         | Op::SetBalancing

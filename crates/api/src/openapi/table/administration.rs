@@ -10,7 +10,8 @@ use super::{BODY, ROUTING, in_path, in_topic, json_body, json_response, paramete
 use crate::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use crate::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, JoinServer, MemberStatus, Members, PatchCluster,
-    PeerIdentity, ReadReplicas, Recovered, Removed, ServerSecrets, SetReadReplicas, UnsafeRecover,
+    PeerIdentity, ReadReplicas, Recovered, Removed, ScrubStatus, ServerSecrets, SetReadReplicas, SkipLost,
+    StartScrub, UnsafeRecover,
 };
 use crate::cluster::Rebalance;
 use crate::error::Code;
@@ -19,7 +20,7 @@ use crate::load::{Balancing, SetBalancing};
 use crate::{media, paths};
 
 pub(super) fn rows() -> Vec<Route> {
-    [bootstrap(), members(), cluster(), access()].concat()
+    [bootstrap(), members(), cluster(), scrubs(), access()].concat()
 }
 
 fn admin_row(operation: OperationId, method: Method, path: &'static str, summary: &'static str) -> Route {
@@ -237,6 +238,35 @@ fn cluster() -> Vec<Route> {
                 Method::PUT,
                 paths::BALANCING,
                 "Turn balancing by load on or off",
+            )
+        },
+    ]
+}
+
+fn scrubs() -> Vec<Route> {
+    let responses = || vec![response(200, "Scrubs, repairs and lost messages.", of::<ScrubStatus>())];
+    vec![
+        Route {
+            responses: responses(),
+            problems: vec![Code::NotReady],
+            ..admin_row(OperationId::DescribeScrub, Method::GET, paths::SCRUB, "Describe scrubs and repairs")
+        },
+        Route {
+            request: json_body(of::<StartScrub>(), false),
+            responses: responses(),
+            problems: problems(&[&CHANGE, &BODY, &ROUTING]),
+            ..admin_row(OperationId::StartScrub, Method::POST, paths::SCRUB, "Check all files now")
+        },
+        Route {
+            parameters: vec![in_topic()],
+            request: json_body(of::<SkipLost>(), false),
+            responses: responses(),
+            problems: problems(&[&[Code::InvalidName, Code::UnknownTopic], &CHANGE, &BODY, &ROUTING]),
+            ..admin_row(
+                OperationId::SkipLost,
+                Method::POST,
+                paths::SKIP_LOST,
+                "Skip the lost messages of a partition",
             )
         },
     ]

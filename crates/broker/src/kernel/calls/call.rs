@@ -47,6 +47,10 @@ pub(crate) enum Origin {
     Load(NodeId),
     /// This peer, which confirms its leadership of the shard for watches.
     Watches(ShardId),
+    /// This peer, which fetches records in place of damaged ones.
+    Repair,
+    /// This peer, which asks a node about a shard whose log is damaged here.
+    Witness(ShardId, NodeId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,6 +121,8 @@ pub(crate) struct Call {
     pub confirmed: bool,
     /// The monotonic time at which that confirmation began, in milliseconds.
     pub confirming_ms: u64,
+    /// Whether its last read from the disk had to end before unreadable records.
+    pub is_cut_by_damage: bool,
     /// Set while the call takes part in coalescing.
     pub poll: Option<PollKey>,
     /// The connection of this peer whose publishes keep their order.
@@ -142,6 +148,7 @@ impl Call {
             may_be_executed: false,
             confirmed: false,
             confirming_ms: 0,
+            is_cut_by_damage: false,
             poll: None,
             connection: None,
             order: None,

@@ -9,7 +9,8 @@ use crate::request::StoredBatch;
 use crate::slot::{Chunk, ChunkLocation};
 
 impl Replicas {
-    /// Where to read the first records in some offsets; `None` if this replica does not have them.
+    /// Where to read the first records in some offsets; `None` if this replica does not have them. They end before the next
+    /// unreadable ones.
     pub fn sources(
         &self,
         shard: ShardId,
@@ -19,6 +20,9 @@ impl Replicas {
         max_records: u64,
     ) -> Option<Vec<BatchSource>> {
         let state = self.slots.get(&shard)?.slot.partition(partition)?;
+        let unreadable = self.slots[&shard].unreadable.next(partition, from).filter(|run| run.first > from);
+        let readable_end = unreadable.map_or(u64::MAX, |run| run.first);
+        let first_ms = state.chunk_timestamp_ms(from);
         let (mut bytes, mut sources) = (0, Vec::new());
         if state.chunks_from(from).next().is_none_or(|chunk| chunk.first > from) {
             return None;
@@ -31,14 +35,20 @@ impl Replicas {
                 .is_some_and(|span| span.start < chunk.end)
         };
         let mut has_record = false;
-        for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end) {
-            if has_record && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records)) {
+        for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end.min(readable_end)) {
+            // The parts of a chunk that was split all have its time, so a search by time needs all of them.
+            let is_part =
+                matches!(chunk.location, ChunkLocation::File(_)) && Some(chunk.timestamp_ms) == first_ms;
+            if has_record
+                && !is_part
+                && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records))
+            {
                 break;
             }
             let is_batch = matches!(chunk.location, ChunkLocation::Log(_)) && chunk.holes == 0;
             has_record |= !state.may_have_holes() || (is_batch && !may_be_aborted(chunk));
             bytes += chunk.bytes;
-            sources.push(self.source(shard, chunk)?);
+            sources.push(self.source(shard, &Chunk { end: chunk.end.min(readable_end), ..*chunk })?);
         }
         Some(sources)
     }

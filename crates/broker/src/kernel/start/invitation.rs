@@ -27,6 +27,14 @@ pub struct Invitation {
 }
 
 impl Invitation {
+    /// With the metadata as a peer has applied it.
+    pub(crate) fn new(meta: &Meta, shards: &hcube_consensus::Shards, node: NodeId) -> Option<Self> {
+        let replica = meta.metadata.replica_on(node)?;
+        let (index, term, conf) = shards.snapshot_point(ShardId::META)?;
+        let base = Base { index, term, conf, state: meta.encode(), ..Base::default() };
+        Some(Self { cluster: meta.cluster, node, replica, base })
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(256 + self.base.state.len());
         out.u8(FORMAT);

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::groups::{DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun};
 use super::status::{CompactionStatus, DiskStatus, NodeReport, ReplicaStatus, SlotStatus, TopicVolumes};
 use super::topic::TopicInfo;
+use crate::damage::{DamageReport, LogWitness};
 use crate::recovery::MetadataStatus;
 use crate::slot::{
     CompactionMarks, CompactionState, MessageCount, OpenTransaction, PartitionEnds, ProducerView,
@@ -168,6 +169,8 @@ answers! {
     NodeCompaction(CompactionStatus),
     NodeHealth(Box<NodeReport>),
     NodeTopics(TopicVolumes),
+    Damage(Box<DamageReport>),
+    Witness(Box<LogWitness>),
 }
 
 /// [`Answer::Group`] or [`Answer::EstimatedGroup`].

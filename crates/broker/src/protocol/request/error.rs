@@ -106,6 +106,9 @@ pub enum Error {
     OldLeader,
     #[error(transparent)]
     Transaction(#[from] TransactionError),
+    /// A replica that fetches records gets this error if only the sender's copy is damaged.
+    #[error("the messages at offsets {first} to {} of partition {partition} are damaged on all replicas", end - 1)]
+    Damaged { partition: u16, first: u64, end: u64 },
 }
 
 impl Error {

@@ -118,6 +118,9 @@ impl Request {
             }
             Self::Coordinate { is_read: true, .. } => read("kafka-group", ServedBy::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
+            Self::Repair { node, .. } | Self::WitnessLog { node, .. } => {
+                read("repair", ServedBy::Node(*node))
+            }
             Self::NodeGroups { node } => read("node-groups", ServedBy::Node(*node)),
             Self::FetchRecords { node, .. } => read("fetch-records", ServedBy::Node(*node)),
             Self::Change(Change::Settled { .. } | Change::ReplaceReplica { .. }) => {
@@ -158,6 +161,7 @@ impl Request {
             | Self::PublishInTransaction(_)
             | Self::EndTransaction(_)
             | Self::OpenTransactions { .. } => feature::TRANSACTIONS,
+            Self::Repair { .. } | Self::WitnessLog { .. } => feature::REPAIR,
             Self::NodeLoad { .. } => feature::BALANCING,
             Self::NodeHealth { .. } | Self::NodeTopics { .. } => feature::HEALTH_REPORTS,
             Self::PauseCommits { .. } | Self::ResumeCommits { .. } | Self::SlotEnds { .. } => feature::CUTS,
@@ -207,6 +211,8 @@ impl Request {
             | Self::ChangeAccess(_)
             | Self::PutGroup { .. }
             | Self::DeleteGroup { .. }
+            | Self::Repair { .. }
+            | Self::WitnessLog { .. }
             | Self::NodeGroups { .. } => ShardId::META,
             Self::Publish { topic, partition, .. }
             | Self::Pull(Pull { topic, partition, .. })

@@ -1,17 +1,31 @@
 //! A file in memory: its visible content, its durable content, and the unsynced writes.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 
 use hcube_core::rng::Rng;
 
 /// Sectors are written atomically.
 const SECTOR_BYTES: usize = 512;
 
+/// Damage to a file. The numbers are positions of bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileInjury {
+    FlippedBit(usize, u8),
+    Zeros(Range<usize>),
+    Cut(usize),
+    Missing,
+    /// Reads of this byte fail until it is written again.
+    ReadError(usize),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Inode {
     visible: Vec<u8>,
     durable: Vec<u8>,
     unsynced: Vec<Write>,
+    unreadable: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -25,16 +39,20 @@ impl Inode {
         self.visible.len() as u64
     }
 
-    pub(super) fn read(&self, buf: &mut [u8], at: u64) -> usize {
+    pub(super) fn read(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        if self.unreadable.iter().any(|byte| (at..at + buf.len() as u64).contains(&(*byte as u64))) {
+            return Err(io::Error::other("simulated read error"));
+        }
         let rest = usize::try_from(at).ok().and_then(|at| self.visible.get(at..)).unwrap_or_default();
         let count = rest.len().min(buf.len());
         buf[..count].copy_from_slice(&rest[..count]);
-        count
+        Ok(count)
     }
 
     pub(super) fn write(&mut self, bytes: &[u8], at: u64) {
         let write = Write { at: usize::try_from(at).expect("a file fits memory"), bytes: bytes.to_vec() };
         write.apply(&mut self.visible, 0..usize::MAX);
+        self.unreadable.retain(|byte| !(write.at..write.at + bytes.len()).contains(byte));
         self.unsynced.push(write);
     }
 
@@ -68,14 +86,39 @@ impl Inode {
         }
     }
 
+    pub(super) fn injure(&mut self, injury: &FileInjury) {
+        let contents = [&mut self.visible, &mut self.durable].into_iter();
+        match injury {
+            FileInjury::FlippedBit(byte, bit) => {
+                contents.filter_map(|bytes| bytes.get_mut(*byte)).for_each(|byte| *byte ^= 1 << bit)
+            }
+            FileInjury::Zeros(range) => contents
+                .flat_map(|bytes| bytes.iter_mut().take(range.end).skip(range.start))
+                .for_each(|byte| *byte = 0),
+            FileInjury::Cut(end) => contents.for_each(|bytes| bytes.truncate(*end)),
+            FileInjury::Missing => {}
+            FileInjury::ReadError(byte) => self.unreadable.push(*byte),
+        }
+    }
+
     /// Copies the visible content, as durable.
     pub(super) fn fork(&self) -> Self {
-        Self { visible: self.visible.clone(), durable: self.visible.clone(), unsynced: Vec::new() }
+        Self {
+            visible: self.visible.clone(),
+            durable: self.visible.clone(),
+            unsynced: Vec::new(),
+            unreadable: self.unreadable.clone(),
+        }
     }
 
     /// Copies the durable content.
     pub(super) fn durable_fork(&self) -> Self {
-        Self { visible: self.durable.clone(), durable: self.durable.clone(), unsynced: Vec::new() }
+        Self {
+            visible: self.durable.clone(),
+            durable: self.durable.clone(),
+            unsynced: Vec::new(),
+            unreadable: self.unreadable.clone(),
+        }
     }
 
     /// Simulates a power loss. In a third of all crashes no write survives, in another third all do. Otherwise each
@@ -107,7 +150,7 @@ impl Inode {
 
 impl Write {
     /// Applies the part of the write in `range`, and extends the file with zeros if needed.
-    fn apply(&self, file: &mut Vec<u8>, range: std::ops::Range<usize>) {
+    fn apply(&self, file: &mut Vec<u8>, range: Range<usize>) {
         let start = self.at.max(range.start);
         let end = (self.at + self.bytes.len()).min(range.end);
         if start < end {

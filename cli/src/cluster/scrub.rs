@@ -1,0 +1,166 @@
+//! `hcube cluster scrub` and `hcube topic skip-lost`.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, StartScrub};
+use hcube_cli_common::output::{Output, Table, counted, grouped};
+use hcube_cli_common::progress::Progress;
+use hcube_cli_common::scrub::{ScrubRun, is_busy};
+use hcube_core::topic::Name;
+
+use super::administration::Administration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a command waits while nothing changes.
+const STALLED_MAX: Duration = Duration::from_secs(600);
+/// The same while a peer does not respond.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(20);
+
+pub async fn run(administration: &Administration, accepts_loss: bool, output: &Output) -> anyhow::Result<()> {
+    let admins = administration.admins();
+    let mut run = ScrubRun::default();
+    let mut progress = Progress::new(output);
+    let mut status = ScrubStatus::default();
+    let mut changed = (String::new(), Instant::now());
+    while changed.1.elapsed() < if status.unreachable.is_empty() { STALLED_MAX } else { UNREACHABLE_MAX } {
+        status = run.poll(admins, administration.cluster()).await?;
+        let is_stuck = sum(&status, |peer| peer.stuck_replicas) > 0;
+        if is_stuck && accepts_loss {
+            let mut request = StartScrub::new(administration.cluster());
+            request.accept_data_loss = true;
+            admins.call(async |admin| admin.start_scrub(&request).await).await?;
+        } else if is_stuck || (status.unreachable.is_empty() && !status.peers.iter().any(is_busy)) {
+            break;
+        }
+        let goal = goal(&status);
+        progress.wait_for(&goal);
+        if goal != changed.0 {
+            changed = (goal, Instant::now());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    progress.end();
+    output.document(&status, |status| peers_table(status, &run))?;
+    if !status.lost.is_empty() && !output.is_json() {
+        output.table(&lost_table(&status.lost))?;
+    }
+    check(&status)
+}
+
+fn sum(status: &ScrubStatus, of: fn(&PeerScrub) -> u64) -> u64 {
+    status.peers.iter().map(of).sum()
+}
+
+fn megabytes(bytes: u64) -> String {
+    grouped(bytes.div_ceil(1_000_000))
+}
+
+fn goal(status: &ScrubStatus) -> String {
+    if status.peers.iter().any(|peer| peer.running) {
+        format!(
+            "the scrub: {} of {} MB checked",
+            megabytes(sum(status, |peer| peer.checked_bytes)),
+            megabytes(sum(status, |peer| peer.total_bytes))
+        )
+    } else if status.peers.iter().any(is_busy) {
+        format!(
+            "the repair of {} and {}",
+            counted(sum(status, |peer| peer.repairing_files), "file"),
+            counted(sum(status, |peer| peer.untrusted_replicas), "replica")
+        )
+    } else {
+        format!("peers {}", status.unreachable.join(" "))
+    }
+}
+
+fn check(status: &ScrubStatus) -> anyhow::Result<()> {
+    let stuck = sum(status, |peer| peer.stuck_replicas);
+    ensure!(
+        stuck == 0,
+        "the logs of {} cannot be restored, because too many copies are damaged; to continue with what is left, add --accept-data-loss",
+        counted(stuck, "replica")
+    );
+    if let Some(LostMessages { topic, partition, .. }) = status.lost.first() {
+        bail!(
+            "messages are damaged on all replicas; to let readers pass them, run `hcube topic skip-lost {topic} --partition {partition}`"
+        );
+    }
+    ensure!(
+        status.unreachable.is_empty(),
+        "these peers do not respond: {}; start them, and repeat the command",
+        status.unreachable.join(" ")
+    );
+    ensure!(
+        !status.peers.iter().any(is_busy),
+        "timed out waiting for {}; the peers continue: see `hcube doctor`",
+        goal(status)
+    );
+    Ok(())
+}
+
+fn peers_table(status: &ScrubStatus, run: &ScrubRun) -> Table {
+    let mut table = Table::new(["peer", "checked", "repaired files", "still damaged"]);
+    for peer in &status.peers {
+        table.row([
+            peer.label.clone(),
+            format!("log and {} MB", megabytes(peer.checked_bytes)),
+            grouped(run.repaired(peer)),
+            grouped(peer.repairing_files),
+        ]);
+    }
+    table
+}
+
+fn lost_table(all: &[LostMessages]) -> Table {
+    let mut table = Table::new(["topic", "partition", "lost offsets"]);
+    for lost in all {
+        table.row([
+            lost.topic.clone(),
+            lost.partition.to_string(),
+            format!("{} to {}", lost.first_offset, lost.end_offset - 1),
+        ]);
+    }
+    table
+}
+
+pub async fn skip_lost(
+    administration: &Administration,
+    topic: &Name,
+    partition: Option<u16>,
+    is_confirmed: bool,
+    output: &Output,
+) -> anyhow::Result<()> {
+    let admins = administration.admins();
+    let status = async || {
+        let mut status = admins.call(async |admin| admin.scrub_status().await).await?;
+        status
+            .lost
+            .retain(|lost| lost.topic == topic.as_str() && partition.is_none_or(|one| one == lost.partition));
+        anyhow::Ok(status)
+    };
+    let mut now = status().await?;
+    ensure!(
+        !now.lost.is_empty(),
+        "no lost messages of {topic} are known; `hcube cluster scrub` looks for them"
+    );
+    output.document(&serde_json::json!({ "lost": now.lost }), |_| lost_table(&now.lost))?;
+    ensure!(is_confirmed, "nothing was changed; to give these messages up for good, add --yes");
+    let begun = Instant::now();
+    let mut progress = Progress::new(output);
+    // The holes are durable when the damaged files are gone.
+    while !now.lost.is_empty() || sum(&now, |peer| peer.repairing_files) > 0 {
+        ensure!(begun.elapsed() < STALLED_MAX, "timed out waiting for the replicas; see `hcube doctor`");
+        for lost in &now.lost {
+            admins
+                .call(async |admin| admin.skip_lost(topic, administration.cluster(), lost.partition).await)
+                .await?;
+        }
+        progress.wait_for("the replicas");
+        tokio::time::sleep(POLL_INTERVAL).await;
+        now = status().await?;
+    }
+    progress.end();
+    output.info("readers now pass these offsets");
+    Ok(())
+}

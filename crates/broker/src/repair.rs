@@ -1,0 +1,144 @@
+//! Finds damage on the disk, and repairs it from other replicas.
+//!
+//! A failed read or the `scrub` causes one of the `checks`. It finds the unreadable `records`, which are fetched. Then the damaged
+//! file is rewritten, or the log renewed. Damage that the log has at the start also affects the state of Raft, see `logs`.
+
+mod checks;
+mod fit;
+mod floor;
+mod logs;
+mod metadata_copy;
+mod records;
+mod scrub;
+mod witness;
+
+use self::checks::PartChecks;
+use self::logs::{LogRepairs, untrusted};
+use self::metadata_copy::MetadataCopy;
+use self::records::{RecordRepairs, skip_lost};
+use self::scrub::Scrubber;
+use self::witness::WitnessReads;
+use crate::Now;
+use crate::damage::{DamageReport, DiskPart, LostRecords, RepairEvent, RepairOrder};
+use crate::kernel::calls::call::{CallId, Origin};
+use crate::kernel::context::Context;
+use crate::kernel::environment::Environment;
+use crate::kernel::notice::PeerNotice;
+use crate::kernel::replicas::Replicas;
+use crate::request::{Answer, Request};
+
+const REPORTED_LOSSES_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Repair {
+    pub checks: PartChecks,
+    pub records: RecordRepairs,
+    logs: LogRepairs,
+    witness: WitnessReads,
+    scrub: Scrubber,
+    copy: MetadataCopy,
+}
+
+impl Repair {
+    pub fn new(replicas: &Replicas) -> Self {
+        Self { checks: PartChecks::new(replicas), ..Self::default() }
+    }
+
+    /// Call it at the start.
+    pub fn log_was_damaged(&mut self, now: Now) {
+        self.checks.add_damaged(DiskPart::Log, now);
+    }
+
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
+        match notice {
+            PeerNotice::Tick => {
+                self.logs.tick(cx);
+                self.checks.tick(cx);
+                self.scrub.tick(cx);
+                if self.checks.damaged_since().next().is_none() {
+                    self.scrub.store_progress(cx);
+                }
+                self.copy.tick(cx);
+                self.advance(cx);
+            }
+            PeerNotice::Answered { origin: Origin::Repair, result } => {
+                self.records.fetched(cx, (**result).clone())
+            }
+            PeerNotice::Answered { origin: Origin::Witness(shard, node), result } => {
+                self.logs.answered(cx, *shard, *node, result)
+            }
+            _ => {}
+        }
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>) {
+        self.checks.start_next(cx);
+        if self.checks.is_idle()
+            && let Some(part) = self.scrub.next_part(cx)
+        {
+            if part == DiskPart::Log {
+                self.copy.renew(cx);
+            }
+            self.checks.start(cx, part, part != DiskPart::Log);
+        }
+        self.records.start_next(cx);
+    }
+
+    pub fn disk_event(&mut self, cx: &mut Context<'_>, event: RepairEvent) {
+        match event {
+            RepairEvent::Failed(read) => self.checks.read_failed(cx, read),
+            RepairEvent::Checked(result) => {
+                self.scrub.checked(result.is_some());
+                self.checks.checked(cx, result);
+            }
+            RepairEvent::Entries { call, data } => self.witness.entries_read(cx, call, data),
+            RepairEvent::ScrubLoaded(state) => self.scrub.loaded(cx, &state),
+            RepairEvent::CopyStored(damaged) => self.copy.stored(damaged),
+        }
+        self.advance(cx);
+    }
+
+    /// Serves a request for this node.
+    pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId) {
+        let Request::Repair { order, .. } = cx.calls[id].request else { return self.witness.serve(cx, id) };
+        match order {
+            _ if !self.scrub.is_loaded() => return cx.park(id),
+            RepairOrder::Report => {}
+            RepairOrder::Scrub => self.scrub.begin(cx, true),
+            RepairOrder::Skip(partition) => {
+                if let Err(error) = skip_lost(cx, partition) {
+                    return cx.finish(id, Err(error));
+                }
+            }
+            RepairOrder::AcceptLoss => self.logs.accept_loss(cx),
+        }
+        let report = self.report(cx.env, cx.replicas);
+        cx.finish(id, Ok(Answer::Damage(Box::new(report))));
+    }
+
+    pub fn report(&self, env: &Environment, replicas: &Replicas) -> DamageReport {
+        let runs = || replicas.slots.values().flat_map(|replica| replica.unreadable.iter());
+        let is_lost = |part: DiskPart| {
+            let mut runs = runs().filter(|run| run.part == part).peekable();
+            runs.peek().is_some() && runs.all(|run| run.is_lost)
+        };
+        let waiting = self.checks.damaged_since().filter(|(part, _)| !is_lost(*part));
+        let ages_ms: Vec<u64> = waiting.map(|(_, since_ms)| env.now.mono_ms - since_ms).collect();
+        let lost = runs().filter(|run| run.is_lost).filter_map(|run| {
+            let topic = env.meta.topic_by_id(run.partition.0)?.name.to_string();
+            Some(LostRecords { topic, partition: run.partition.1, first: run.first, end: run.end })
+        });
+        let repaired = self.checks.repaired + self.copy.repaired;
+        DamageReport {
+            waiting: ages_ms.len() as u64,
+            waiting_ms: ages_ms.into_iter().max().unwrap_or(0),
+            untrusted_replicas: untrusted(replicas).len() as u64,
+            stuck_replicas: self.logs.stuck(env.ticks).count() as u64,
+            found: repaired + self.checks.damaged_since().count() as u64,
+            repaired,
+            fetched_bytes: self.records.fetched_bytes,
+            lost: lost.take(REPORTED_LOSSES_MAX).collect(),
+            scrub: self.scrub.report(env, replicas),
+        }
+    }
+}

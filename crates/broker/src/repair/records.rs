@@ -1,0 +1,350 @@
+//! Fetches unreadable records from the other replicas into a new file, as a replica does that catches up.
+
+use std::collections::VecDeque;
+
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::record::Batch;
+use hcube_log::{SortedFileId, SortedFileMeta};
+
+use super::fit::{Misfit, combined, marks_of};
+use crate::command::PartitionId;
+use crate::kernel::calls::call::Origin;
+use crate::kernel::context::Context;
+use crate::kernel::fetched::chunk_of;
+use crate::kernel::notice::PeerNotice;
+use crate::kernel::replicas::unreadable::UnreadableRun;
+use crate::request::{Answer, Error, Request, StoredBatch};
+use crate::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState};
+use crate::{Action, ReceiveError};
+
+const FETCH_TIMEOUT_MS: u64 = 2_000;
+const RETRY_TICKS: u64 = 5;
+/// The same for lost records.
+const LOST_RETRY_TICKS: u64 = 50;
+/// Records are lost after this many attempts in which no replica had them.
+const LOST_FAILURES: u32 = 3;
+/// Or after this many, ten minutes, if a copy did not fit. Its sender may have a long compaction to finish.
+const MISFIT_FAILURES: u32 = 1_200;
+/// Readers get the first records after this many bytes.
+const FILE_BYTES: u64 = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct RecordRepairs {
+    transfer: Option<Transfer>,
+    /// The next transfer prefers it, because another node may hang.
+    last_sender: Option<NodeId>,
+    pub fetched_bytes: u64,
+}
+
+/// It always waits for a response, or for the disk.
+#[derive(Debug)]
+struct Transfer {
+    file: SortedFileId,
+    /// The first run. Adjacent ones may follow up to `end`.
+    run: UnreadableRun,
+    next: u64,
+    end: u64,
+    /// Whether it replaces all records before the run too.
+    is_prefix: bool,
+    /// The first one is being asked.
+    senders: VecDeque<NodeId>,
+    refusals: Refusals,
+    written: Option<(Chunk, CompactionMarks)>,
+    has_holes: bool,
+}
+
+/// The responses without records, since the last one with some.
+#[derive(Debug, Default)]
+struct Refusals {
+    count: usize,
+    is_uncertain: bool,
+    has_misfit: bool,
+    /// The first offset from which a sender has records again.
+    damage_end: Option<u64>,
+}
+
+impl RecordRepairs {
+    pub fn writes(&self, file: SortedFileId) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.file == file)
+    }
+
+    pub fn start_next(&mut self, cx: &mut Context<'_>) {
+        while self.transfer.is_none() {
+            let runs = cx
+                .replicas
+                .slots
+                .iter()
+                .flat_map(|(shard, replica)| replica.unreadable.iter().map(|run| (*shard, *run)));
+            let due = runs.filter(|(_, run)| run.retry_tick <= cx.env.ticks);
+            let Some((shard, run)) = due.min_by_key(|(_, run)| run.retry_tick) else { return };
+            self.start(cx, shard, run, false);
+        }
+    }
+
+    fn start(&mut self, cx: &mut Context<'_>, shard: ShardId, run: UnreadableRun, is_prefix: bool) {
+        let replica = &cx.replicas.slots[&shard];
+        let state = replica
+            .slot
+            .partition(run.partition)
+            .filter(|state| !cx.env.meta.is_topic_deleted(run.partition.0, state.opened_version()));
+        let start = state.and_then(|state| Some(state.chunks().next()?.first.max(state.log_start())));
+        let Some(start) = start.filter(|start| *start < run.end) else {
+            return drop_deleted(cx, shard, run.partition, run.end);
+        };
+        let is_prefix = is_prefix || run.first <= start;
+        let adjacent = std::iter::successors(Some(run), |run| replica.unreadable.at(run.partition, run.end));
+        let replicas = cx.env.meta.placement_of(shard).into_iter().flat_map(|placement| placement.all());
+        let mut senders: Vec<_> =
+            replicas.map(|replica| replica.node).filter(|node| !cx.env.meta.is_lost(*node)).collect();
+        // This node may still have the records in memory.
+        senders.sort_unstable_by_key(|node| {
+            (!cx.env.links.contains_key(node), *node != cx.env.node, Some(*node) != self.last_sender, *node)
+        });
+        senders.dedup();
+        let transfer = Transfer {
+            file: SortedFileId { shard, replica: replica.replica, generation: cx.rng.next_u64() },
+            run,
+            next: if is_prefix { start } else { run.first },
+            end: adjacent.last().map_or(run.end, |run| run.end),
+            is_prefix,
+            senders: senders.into(),
+            refusals: Refusals::default(),
+            written: None,
+            has_holes: false,
+        };
+        self.proceed(cx, transfer);
+    }
+
+    /// Requests more records, completes the file, or gives up for now.
+    fn proceed(&mut self, cx: &mut Context<'_>, mut transfer: Transfer) {
+        let Transfer { file, run, next, end, .. } = transfer;
+        let partition = run.partition;
+        let is_refused = transfer.refusals.count == transfer.senders.len();
+        let progress = transfer.written.filter(|_| next > run.first);
+        if progress.is_some_and(|(chunk, _)| {
+            next == end || is_refused || (chunk.bytes >= FILE_BYTES && !transfer.has_holes)
+        }) {
+            cx.actions.push(Action::Receive { file, partition, batches: Vec::new(), is_last: true });
+        } else if !is_refused {
+            let request = Request::FetchRecords {
+                node: transfer.senders[0],
+                shard: file.shard,
+                partition,
+                from: next,
+                end,
+            };
+            cx.call(Origin::Repair, request, FETCH_TIMEOUT_MS);
+        } else if !transfer.write_hole(cx) {
+            return transfer.postpone(cx);
+        }
+        self.transfer = Some(transfer);
+    }
+
+    pub fn fetched(&mut self, cx: &mut Context<'_>, result: Result<Answer, Error>) {
+        let mut transfer = self.transfer.take().expect("a request belongs to a transfer");
+        let shard = transfer.file.shard;
+        let Some(own) = transfer.own(cx) else { return transfer.postpone(cx) };
+        let (mut batches, sender) = match result {
+            Ok(Answer::Pulled { log_start, .. }) if log_start >= transfer.end => {
+                drop_deleted(cx, shard, transfer.run.partition, transfer.end);
+                return transfer.postpone(cx);
+            }
+            Ok(Answer::Pulled { batches, .. }) => (batches, None),
+            Ok(Answer::CompactedRecords { batches, marks }) => (batches, Some(marks)),
+            Err(Error::Damaged { end, .. }) if end > transfer.next => {
+                transfer.refusals.damage_end = transfer.refusals.damage_end.into_iter().chain([end]).min();
+                (Vec::new(), None)
+            }
+            other => {
+                transfer.refusals.is_uncertain |= other != Err(Error::ReplicaNotFound)
+                    && !failpoints::is_enabled(Failpoint::LostAfterOneReplica);
+                (Vec::new(), None)
+            }
+        };
+        if batches.len() > 1 && failpoints::is_enabled(Failpoint::RepairSkipsBatch) {
+            batches.remove(0);
+        }
+        if let Some(chunk) = chunk_of(&batches) {
+            let marks = marks_of(own, &chunk, sender.unwrap_or_default());
+            match transfer.check(own, &chunk, marks) {
+                Ok(()) => {
+                    self.last_sender = transfer.senders.front().copied();
+                    self.fetched_bytes += chunk.bytes;
+                    transfer.has_holes |= sender.is_some();
+                    transfer.write(cx, batches, chunk, marks);
+                    self.transfer = Some(transfer);
+                    return;
+                }
+                // Every second attempt replaces the earlier records too. The others look for a sender that fits.
+                Err(Misfit::Ahead)
+                    if !transfer.is_prefix
+                        && transfer.written.is_none()
+                        && transfer.run.failures % 2 == 1 =>
+                {
+                    return self.start(cx, shard, transfer.run, true);
+                }
+                Err(_) => transfer.refusals.has_misfit = true,
+            }
+        }
+        transfer.refusals.count += 1;
+        transfer.senders.rotate_left(1);
+        self.proceed(cx, transfer);
+        self.start_next(cx);
+    }
+
+    pub fn received(&mut self, cx: &mut Context<'_>, result: Result<Option<SortedFileMeta>, ReceiveError>) {
+        let transfer = self.transfer.take().expect("the file belongs to a transfer");
+        match result {
+            Ok(None) => self.proceed(cx, transfer),
+            Ok(Some(file)) if transfer.install(cx, file).is_some() => self.start_next(cx),
+            _ => Transfer { refusals: Refusals::default(), ..transfer }.postpone(cx),
+        }
+    }
+}
+
+impl Transfer {
+    /// The partition, if its records are still unreadable.
+    fn own<'c>(&self, cx: &'c Context<'_>) -> Option<&'c PartitionState> {
+        let replica =
+            cx.replicas.slots.get(&self.file.shard).filter(|replica| replica.replica == self.file.replica)?;
+        replica.unreadable.at(self.run.partition, self.run.first)?;
+        replica.slot.partition(self.run.partition)
+    }
+
+    /// Checks that a fetched chunk can be the next one.
+    fn check(&self, own: &PartitionState, chunk: &Chunk, marks: CompactionMarks) -> Result<(), Misfit> {
+        // If the first chunk begins later, its sender has deleted all records before it.
+        let is_prefix = self.is_prefix || chunk.first > self.next;
+        let follows = match self.written {
+            Some((_, before)) => chunk.first == self.next && before.compacted >= marks.dropped,
+            None => chunk.first == self.next || is_prefix,
+        };
+        // The sender may not have split a batch yet.
+        if !follows || chunk.end > self.end || chunk.end <= self.next {
+            return Err(Misfit::Behind);
+        }
+        combined(own, marks, chunk.end, is_prefix).map(drop)
+    }
+
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        batches: Vec<StoredBatch>,
+        chunk: Chunk,
+        marks: CompactionMarks,
+    ) {
+        let chunk = Chunk { location: ChunkLocation::File(self.file), ..chunk };
+        self.written = Some(
+            self.written
+                .map_or((chunk, marks), |(before, others)| (before.followed_by(chunk), others.with(marks))),
+        );
+        self.is_prefix |= chunk.first > self.next;
+        self.next = chunk.end;
+        self.refusals = Refusals::default();
+        cx.actions.push(Action::Receive {
+            file: self.file,
+            partition: self.run.partition,
+            batches,
+            is_last: false,
+        });
+    }
+
+    /// Writes a hole for skipped records that are still lost. Returns whether it did.
+    fn write_hole(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_due = self.run.is_skipped
+            && !self.refusals.is_uncertain
+            && self.written.is_none()
+            && self.next >= self.run.first;
+        let Some(own) = self.own(cx).filter(|_| is_due) else { return false };
+        let span = self.refusals.damage_end.unwrap_or(u64::MAX).min(self.run.end) - self.next;
+        let batch = Batch::hole(u32::try_from(span).unwrap_or(u32::MAX)).bytes().clone();
+        // A merge raises the time to that of the record before.
+        let batches = vec![StoredBatch { base_offset: self.next, timestamp_ms: 0, batch }];
+        let chunk = chunk_of(&batches).expect("a hole is a batch");
+        let marks = CompactionMarks { compacted: u64::MAX, dropped: 0, ..own.compaction().marks };
+        self.end = chunk.end;
+        self.has_holes = true;
+        self.write(cx, batches, chunk, marks);
+        true
+    }
+
+    /// Fails if the replica has changed so that the records no longer fit.
+    fn install(&self, cx: &mut Context<'_>, file: SortedFileMeta) -> Option<()> {
+        let (chunk, fetched) = self.written?;
+        let marks = combined(self.own(cx)?, fetched, chunk.end, self.is_prefix).ok()?;
+        let replica = cx.replicas.slots.get_mut(&file.id.shard)?;
+        let has_holes = self.has_holes || replica.slot.partition(self.run.partition)?.is_compacted();
+        let offsets = if self.is_prefix { 0 } else { chunk.first }..chunk.end;
+        replica.files.insert(file.id, file);
+        replica.slot.splice(
+            self.run.partition,
+            offsets.clone(),
+            Some(chunk),
+            if has_holes { marks.with_holes() } else { marks },
+        );
+        replica.unreadable.remove(self.run.partition, offsets);
+        chunks_changed(cx, file.id.shard, self.run.partition);
+        Some(())
+    }
+
+    /// Ends an attempt without a result.
+    fn postpone(self, cx: &mut Context<'_>) {
+        cx.actions.extend(self.written.map(|_| Action::RemoveFiles(vec![self.file])));
+        // Without a leader, this peer may not know all replicas.
+        let has_leader = cx.replicas.shards.role(self.file.shard).is_some_and(|role| role.leader.is_some());
+        let Some(replica) = cx.replicas.slots.get_mut(&self.file.shard) else { return };
+        let Some(mut run) = replica.unreadable.at(self.run.partition, self.run.first) else { return };
+        let Refusals { count, is_uncertain, has_misfit, damage_end } = self.refusals;
+        let is_certain = count == self.senders.len() && !is_uncertain && has_leader;
+        let has_misfit = has_misfit || self.next < run.first;
+        run.failures += u32::from(is_certain || has_misfit);
+        if is_certain && run.failures >= if has_misfit { MISFIT_FAILURES } else { LOST_FAILURES } {
+            run.is_lost = cx.env.meta.feature_level >= hcube_core::feature::REPAIR;
+        }
+        // The rest becomes a run of its own, which a sender may have.
+        run.end = damage_end.filter(|end| *end > run.first).map_or(run.end, |end| end.min(run.end));
+        run.retry_tick =
+            cx.env.ticks + if run.is_lost && !run.is_skipped { LOST_RETRY_TICKS } else { RETRY_TICKS };
+        replica.unreadable.replace(run);
+    }
+}
+
+/// Drops the records below an offset, because their deletion is committed. This replica may not have applied it yet.
+fn drop_deleted(cx: &mut Context<'_>, shard: ShardId, partition: PartitionId, end: u64) {
+    let replica = cx.replicas.slots.get_mut(&shard).expect("it has unreadable records");
+    replica.unreadable.remove(partition, 0..end);
+    if let Some(marks) = replica.slot.partition(partition).map(|state| state.compaction().marks) {
+        replica.slot.splice(partition, 0..end, None, marks);
+        chunks_changed(cx, shard, partition);
+    }
+}
+
+fn chunks_changed(cx: &mut Context<'_>, shard: ShardId, partition: PartitionId) {
+    let state_id = cx.replicas.next_state_id();
+    let replica = cx.replicas.slots.get_mut(&shard).expect("it has the chunks");
+    replica.state_id = state_id;
+    replica.has_new_chunks = true;
+    cx.notify(PeerNotice::Repaired { shard, partition });
+    cx.retry_parked(Some(shard));
+}
+
+/// Lets holes replace the lost records of a partition, unless a last attempt finds them.
+pub(super) fn skip_lost(cx: &mut Context<'_>, partition: PartitionId) -> Result<(), Error> {
+    for replica in cx.replicas.slots.values_mut() {
+        let Some(state) = replica.slot.partition(partition) else { continue };
+        for run in replica.unreadable.iter_mut().filter(|run| run.partition == partition && run.is_lost) {
+            // Readers need a record after each hole.
+            if (run.first + 1..=run.end).contains(&state.visible_end().0) || run.end == state.next_offset() {
+                return Err(Error::Invalid(format!(
+                    "the newest message of partition {} is lost; publish another one there first",
+                    partition.1
+                )));
+            }
+            if !std::mem::replace(&mut run.is_skipped, true) {
+                run.retry_tick = 0;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,168 @@
+//! A replica whose log was damaged. It may have forgotten votes, and entries that it has acknowledged.
+//!
+//! 1. At first it is *silent*: it neither sends nor receives messages.
+//! 2. Its *fence* is a term above all in which it may have taken part, and a *floor*: a term and an index at or above all committed
+//!    entries that it may have had. It now follows leaders. It supports only candidates whose logs reach the floor, including itself.
+//! 3. Once it has applied an entry of a term from the fence on, it has all those entries again.
+
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ReplicaId;
+use hcube_log::{Base, Entry, EntryLink, HardState};
+use raft::eraftpb::{self, Message, MessageType};
+use raft::{GetEntriesContext, INVALID_ID, StateRole, Storage};
+
+use super::Shard;
+use crate::conf::{self, ConfChange};
+use crate::entry::{CONF, entry_type};
+use crate::storage::SnapshotData;
+
+/// How far a replica can rely on its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    Silent,
+    Fenced { term: u64, floor: (u64, u64) },
+    Full,
+}
+
+impl Trust {
+    /// Whether a candidate with this last term and index may get the vote.
+    pub(super) fn supports(self, last: (u64, u64)) -> bool {
+        match self {
+            Self::Silent => false,
+            Self::Fenced { floor, .. } => {
+                last >= floor || failpoints::is_enabled(Failpoint::UntrustedReplicaVotes)
+            }
+            Self::Full => true,
+        }
+    }
+
+    pub(super) fn admits(self, message: &Message) -> bool {
+        match message.msg_type {
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
+                self.supports((message.log_term, message.index))
+            }
+            _ => self != Self::Silent,
+        }
+    }
+
+    /// The hard state for the log. The vote can be left out, because the next start sets a fence above its term.
+    pub(super) fn stored(self, hard_state: HardState) -> HardState {
+        if self == Self::Full { hard_state } else { HardState { vote: HardState::UNTRUSTED, ..hard_state } }
+    }
+}
+
+impl Shard {
+    pub fn fence(&mut self, known_term: u64, floor: (u64, u64), leader: Option<ReplicaId>) {
+        let raft = &mut self.raw.raft;
+        let term = match self.trust {
+            Trust::Full => return,
+            Trust::Fenced { term, .. } => term,
+            Trust::Silent => {
+                let term = raft.term.max(known_term) + 1;
+                raft.become_follower(term, INVALID_ID);
+                raft.vote = self.replica.0;
+                // The new term ends a leadership that counts on forgotten entries. The same leader can begin the next one at once.
+                raft.msgs.extend(leader.map(|leader| Message {
+                    msg_type: MessageType::MsgTimeoutNow,
+                    from: self.replica.0,
+                    to: leader.0,
+                    term,
+                    ..Message::default()
+                }));
+                term
+            }
+        };
+        self.trust = Trust::Fenced { term, floor };
+    }
+
+    /// Forgets a silent leader, as a campaign would. Otherwise its lease would never end.
+    pub(super) fn tick_without_campaign(&mut self) {
+        let raft = &mut self.raw.raft;
+        raft.election_elapsed += 1;
+        if raft.pass_election_timeout() {
+            raft.become_follower(raft.term, INVALID_ID);
+            self.timeout_drawn_for = None;
+        }
+    }
+
+    pub fn has_caught_up(&self) -> bool {
+        matches!(self.trust, Trust::Fenced { term, .. } if self.raw.store().term(self.applied).is_ok_and(|applied| applied >= term))
+    }
+
+    pub fn trust_again(&mut self) {
+        self.trust = Trust::Full;
+        self.commits.changed();
+        self.commits.write_soon();
+    }
+
+    /// The term, the kind and the link of an entry above the base.
+    pub fn describe_entry(&self, index: u64) -> Option<(u64, u8, EntryLink)> {
+        let store = self.raw.store();
+        let kind = store.kind(index)?;
+        let link =
+            EntryLink { previous_term: store.term(index - 1).ok(), is_committed: index <= self.applied };
+        Some((store.term(index).ok()?, kind, link))
+    }
+
+    fn may_adopt(&self) -> bool {
+        let raft = &self.raw.raft;
+        self.trust != Trust::Full
+            && raft.state == StateRole::Follower
+            && raft.leader_id == INVALID_ID
+            && raft.snap().is_none()
+    }
+
+    pub fn adopt(&mut self, entry: Entry, link: EntryLink) -> Option<()> {
+        let Entry { index, term, kind, data } = entry;
+        let is_valid = kind != CONF || ConfChange::decode(&data).is_ok();
+        let entry_type = entry_type(kind).ok().filter(|_| is_valid && self.may_adopt())?;
+        let raft = &mut self.raw.raft;
+        let log = &raft.raft_log;
+        if index <= log.committed {
+            return Some(());
+        }
+        let previous_term =
+            log.term(index - 1).ok().filter(|_| index - 1 <= log.last_index() && index > 1)?;
+        let is_known = log.match_term(index, term);
+        let replaces = !is_known && index <= log.last_index();
+        let is_newer = !replaces || link.is_committed || term > log.last_term();
+        if !is_known && !(is_newer && link.continues(term, previous_term, index - 1 == log.committed)) {
+            return None;
+        }
+        let mut commit = if link.is_committed { index } else { 0 };
+        if kind == CONF && !link.is_committed {
+            // A leader proposes a change only after it has applied the one before.
+            let earlier = log.slice(log.committed + 1, index, None, GetEntriesContext::empty(false)).ok()?;
+            commit = earlier
+                .iter()
+                .rfind(|earlier| earlier.entry_type == entry_type)
+                .map_or(0, |earlier| earlier.index);
+        }
+        if replaces || term > raft.term {
+            // A leader of the current term may count on the entries that are replaced.
+            raft.become_follower(term.max(raft.term + 1), INVALID_ID);
+        }
+        let entry = eraftpb::Entry { index, term, entry_type, data, ..Default::default() };
+        raft.raft_log.maybe_append(index - 1, previous_term, commit, &[entry]).map(drop)
+    }
+
+    pub fn adopt_base(&mut self, base: Base) {
+        if !self.may_adopt() || base.index <= self.commit() || !conf::is_valid(&base.conf) {
+            return;
+        }
+        let mut snapshot = eraftpb::Snapshot::default();
+        snapshot.set_data(SnapshotData { state: base.state, files: Vec::new() }.encode());
+        let metadata = snapshot.mut_metadata();
+        metadata.index = base.index;
+        metadata.term = base.term;
+        metadata.set_conf_state(conf::to_raft(&base.conf));
+        if !base.conf.contains(self.replica) {
+            metadata.mut_conf_state().learners.push(self.replica.0);
+        }
+        let raft = &mut self.raw.raft;
+        if base.term > raft.term {
+            raft.become_follower(base.term, INVALID_ID);
+        }
+        raft.restore(snapshot);
+    }
+}

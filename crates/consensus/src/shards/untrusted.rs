@@ -1,0 +1,64 @@
+//! Restores replicas whose logs were damaged, see [`Trust`].
+
+use std::collections::BTreeMap;
+
+use hcube_core::ids::{NodeId, ReplicaId, ShardId};
+use hcube_log::{Base, Entry, EntryLink, HardState, Op};
+
+use super::Shards;
+use crate::shard::{Shard, Trust};
+
+impl Shards {
+    /// `Full` without a local replica.
+    pub fn trust(&self, shard: ShardId) -> Trust {
+        self.shards.get(&shard).map_or(Trust::Full, |shard| shard.trust)
+    }
+
+    /// Like [`Shards::create`], for a replica that may have existed before. The log may still have an older base of it.
+    pub fn create_untrusted(
+        &mut self,
+        shard: ShardId,
+        replica: ReplicaId,
+        base: Base,
+        nodes: BTreeMap<ReplicaId, NodeId>,
+    ) {
+        self.create_with_vote(shard, replica, base, nodes, HardState::UNTRUSTED);
+    }
+
+    /// Writes the hard state with which the scan has marked a replica as untrusted.
+    pub fn write_mark(&mut self, shard: ShardId, hard_state: HardState) {
+        self.pending_ops.push(Op::HardState { shard, hard_state });
+    }
+
+    /// Ends the silence of a replica, or changes its floor. It has taken part in no term above `known_term`.
+    pub fn fence(&mut self, shard: ShardId, known_term: u64, floor: (u64, u64), leader: Option<ReplicaId>) {
+        self.with(shard, |shard| shard.fence(known_term, floor, leader));
+    }
+
+    /// Whether an untrusted replica has applied all that it may have forgotten.
+    pub fn has_caught_up(&self, shard: ShardId) -> bool {
+        self.shards.get(&shard).is_some_and(Shard::has_caught_up)
+    }
+
+    /// Trusts a replica again if it has caught up.
+    pub fn review_trust(&mut self, shard: ShardId) {
+        if self.has_caught_up(shard) {
+            self.with(shard, Shard::trust_again);
+        }
+    }
+
+    /// The term, the kind and the link of an entry above the base.
+    pub fn describe_entry(&self, shard: ShardId, index: u64) -> Option<(u64, u8, EntryLink)> {
+        self.shards.get(&shard)?.describe_entry(index)
+    }
+
+    /// Adds entries of any replica to an untrusted log without a leader, as far as they certainly continue it.
+    pub fn adopt(&mut self, shard: ShardId, mut entries: impl Iterator<Item = (Entry, EntryLink)>) {
+        self.with(shard, |shard| entries.try_for_each(|(entry, link)| shard.adopt(entry, link)));
+    }
+
+    /// The same for an applied state without files.
+    pub fn adopt_base(&mut self, shard: ShardId, base: Base) {
+        self.with(shard, |shard| shard.adopt_base(base));
+    }
+}

@@ -1,0 +1,127 @@
+//! Scrubs, and the skipping of lost messages.
+
+use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, SkipLost, StartScrub};
+use hcube_api::{Problem, json};
+use hcube_broker::damage::{DamageReport, LostRecords, RepairOrder};
+use hcube_broker::request::ask;
+use hcube_core::feature;
+use hcube_core::ids::NodeId;
+use hcube_core::meta::settings::COMPACTED;
+use hcube_core::meta::{StoredSettings, Topic, TypedSettings};
+use hcube_core::topic::{Name, slot_of};
+use http::StatusCode;
+
+use super::members::AdminService;
+use crate::http::body::Response;
+use crate::http::response;
+use crate::service::error::unknown_topic;
+
+impl AdminService<'_> {
+    /// `GET /v1/scrub`
+    pub async fn describe_scrub(&self) -> Result<Response, Problem> {
+        Ok(response::json(StatusCode::OK, &self.order_repairs(RepairOrder::Report, None).await?))
+    }
+
+    /// `POST /v1/scrub`
+    pub async fn start_scrub(&self, body: &[u8]) -> Result<Response, Problem> {
+        let request: StartScrub = json::from_slice(body)?;
+        self.check_cluster(request.cluster_id)?;
+        let order = if request.accept_data_loss { RepairOrder::AcceptLoss } else { RepairOrder::Scrub };
+        Ok(response::json(StatusCode::OK, &self.order_repairs(order, request.node_id).await?))
+    }
+
+    /// `POST /v1/topics/{topic}/skip-lost`
+    pub async fn skip_lost(&self, name: &Name, body: &[u8]) -> Result<Response, Problem> {
+        let SkipLost { cluster_id, partition } = json::from_slice(body)?;
+        self.check_cluster(cluster_id)?;
+        let meta = self.broker.handle.meta();
+        let topic = meta.topic(name).ok_or_else(|| unknown_topic(name))?;
+        let status = self.order_repairs(RepairOrder::Report, None).await?;
+        if status.lost.iter().any(|lost| lost.topic == name.as_str() && lost.partition == partition) {
+            if !meta.may_have_holes(topic.id) && *name != hcube_core::topic::kafka_groups_topic() {
+                self.broker.update_topic(name, 0, allow_holes).await?;
+            }
+            tracing::warn!(topic = %name, partition, "skipping lost messages on request");
+            let nodes = meta
+                .placement_of(slot_of(name, partition, meta.slots).into())
+                .map(|placement| placement.nodes());
+            for node in nodes.unwrap_or_default().into_values().filter(|node| !meta.is_lost(*node)) {
+                self.broker
+                    .request(ask::Repair { node, order: RepairOrder::Skip((topic.id, partition)) })
+                    .await?;
+            }
+        }
+        Ok(response::json(StatusCode::OK, &status))
+    }
+
+    /// Sends an order to one member or to all, and collects the reports of all.
+    async fn order_repairs(&self, order: RepairOrder, only: Option<NodeId>) -> Result<ScrubStatus, Problem> {
+        self.broker.require_level(feature::REPAIR)?;
+        let view = self.broker.view();
+        let request = |node| ask::Repair {
+            node,
+            order: if only.is_none_or(|only| only == node) { order } else { RepairOrder::Report },
+        };
+        let mut status = ScrubStatus::default();
+        for (node, report) in
+            self.broker.request_each(view.meta.members.keys().copied().collect(), request).await
+        {
+            let label = view.label(view.meta.members[&node].vertex).to_string();
+            match report {
+                Some(report) => {
+                    status.peers.push(peer_scrub(label, node, &report));
+                    status.lost.extend(report.lost.into_iter().map(lost_messages));
+                }
+                None => status.unreachable.push(label),
+            }
+        }
+        status.peers.sort_by(|one, other| one.label.cmp(&other.label));
+        status.lost.sort();
+        status.lost.dedup_by(|next, lost| {
+            let is_joined = (&lost.topic, lost.partition) == (&next.topic, next.partition)
+                && next.first_offset <= lost.end_offset;
+            if is_joined {
+                lost.end_offset = lost.end_offset.max(next.end_offset);
+            }
+            is_joined
+        });
+        Ok(status)
+    }
+}
+
+/// Gives a topic the mark of one that was compacted once.
+fn allow_holes(topic: &Topic, mut settings: StoredSettings) -> Result<StoredSettings, Problem> {
+    let typed = TypedSettings::of(&settings.annotations);
+    if typed.compacts && !typed.is_compacted {
+        return Err(Problem::invalid(format!(
+            "this would start the compaction of {}; set its cleanup policy first",
+            topic.name
+        )));
+    }
+    settings.annotations.insert(COMPACTED.to_owned(), "true".to_owned());
+    Ok(settings)
+}
+
+fn peer_scrub(label: String, node: NodeId, report: &DamageReport) -> PeerScrub {
+    let mut peer = PeerScrub::default();
+    peer.label = label;
+    peer.node_id = node;
+    peer.running = report.scrub.is_running;
+    peer.checked_bytes = report.scrub.checked_bytes;
+    peer.total_bytes = report.scrub.total_bytes;
+    peer.completed_ms = report.scrub.completed_ms;
+    peer.repairing_files = report.waiting;
+    peer.repaired_files = report.repaired;
+    peer.untrusted_replicas = report.untrusted_replicas;
+    peer.stuck_replicas = report.stuck_replicas;
+    peer
+}
+
+fn lost_messages(records: LostRecords) -> LostMessages {
+    let mut lost = LostMessages::default();
+    lost.topic = records.topic;
+    lost.partition = records.partition;
+    lost.first_offset = records.first;
+    lost.end_offset = records.end;
+    lost
+}
