@@ -827,7 +827,7 @@ data:
        "id": 9,
        "type": "timeseries",
        "title": "Damage and repairs",
-       "description": "Damaged places since the start of each peer",
+       "description": "Damaged files since the start of each peer",
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"

@@ -14,7 +14,7 @@ fn value(offset: usize) -> String {
     format!("message-{offset:02}")
 }
 
-fn cluster_with_messages(peers: u16) -> LocalCluster {
+pub fn cluster_with_messages(peers: u16) -> LocalCluster {
     let cluster = LocalCluster::start_with(Shape { peers, slots: 4, replication: 3 }, |_| {});
     cluster.create_topic("t", 1);
     for offset in 0..MESSAGES {
@@ -25,7 +25,7 @@ fn cluster_with_messages(peers: u16) -> LocalCluster {
 }
 
 /// Overwrites the first byte of a message, and this many before it, in a directory of a peer.
-fn damage(cluster: &LocalCluster, vertex: u16, dir: &str, offset: usize, before: usize) {
+pub fn damage(cluster: &LocalCluster, vertex: u16, dir: &str, offset: usize, before: usize) {
     let text = value(offset).into_bytes();
     let mut hits = 0;
     for entry in fs::read_dir(cluster.data_dir(vertex).join(dir)).unwrap().flatten() {
@@ -40,7 +40,7 @@ fn damage(cluster: &LocalCluster, vertex: u16, dir: &str, offset: usize, before:
     assert!(hits > 0, "{dir} of peer {vertex} lacks message {offset}");
 }
 
-fn administer(cluster: &LocalCluster, arguments: &[&str]) -> CommandOutput {
+pub fn administer(cluster: &LocalCluster, arguments: &[&str]) -> CommandOutput {
     let mut command = cluster.command(arguments);
     command.arg("--dir").arg(cluster.dir()).args(["--output", "json"]);
     RunningCommand::start(command).finish(seconds(120))

@@ -1,6 +1,7 @@
 //! Each fault, with the findings of `hcube doctor` and the alerts that it causes. It causes no others, and all end with it.
 
 mod expectation;
+mod files;
 mod local;
 mod network;
 
@@ -32,6 +33,12 @@ table! {
         => ["disk-full 01"], ["DiskFull pod='1'"];
     local_message_rejected: local::reject_message
         => ["groups"], ["GroupDeadMessages topic='t',group='g'"];
+    local_copy_damaged: files::damage_one_copy
+        => ["damage-repaired 01"], ["DamageFound pod='1'"];
+    local_last_copy_damaged: files::damage_last_copy
+        => ["messages-lost"], ["MessagesLost topic='t',partition='0'", "DamageFound"];
+    local_last_log_damaged: files::damage_last_log
+        => ["log-lost 0", "no-leader"], ["LogLost", "GroupsWithoutLeader", "DamageFound"];
     network_disk_hangs: network::inject(PeerFault::DiskHangs)
         => ["disk-stalled 000"], ["DiskStalled peer='000'"];
     network_disk_slow: network::inject(PeerFault::DiskSlow)

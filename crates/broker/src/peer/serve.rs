@@ -96,6 +96,7 @@ impl Components {
             links: Some(self.monitor.link_ages(cx)),
             clock_offset_ms: cx.env.clock_offset_ms(),
             slots_ahead_ms: cx.replicas.slots_ahead_ms(cx.env),
+            damage: self.repair.report(cx.env, cx.replicas),
             observations: cx.env.observations(),
         }
     }

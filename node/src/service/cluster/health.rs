@@ -2,16 +2,20 @@
 
 use hcube_api::Problem;
 use hcube_api::health::ClusterHealth;
+use hcube_broker::damage::{DamageReport, LostRecords};
 use hcube_broker::request::NodeReport;
 use hcube_broker::{Illness, LinkQuality};
 use hcube_core::ids::NodeId;
-use hcube_health::{DataFacts, DiskFacts, LinkFact, PeerFacts};
+use hcube_core::meta::Meta;
+use hcube_core::topic::Name;
+use hcube_health::{DataFacts, DiskFacts, LinkFact, LostOffsets, PeerFacts};
 
 use super::cluster_view::ClusterView;
 use super::description::describe;
 use super::plan_cache::PlanCache;
 use super::whole_view::{NodeReports, of_reports};
 use crate::linked_peers;
+use crate::service::access::caller::{Caller, TopicAccess};
 use crate::service::broker::BrokerClient;
 
 pub(crate) async fn assess(
@@ -21,13 +25,13 @@ pub(crate) async fn assess(
 ) -> Result<ClusterHealth, Problem> {
     let view = of_reports(&broker.view(), reports);
     let cluster = describe(plans, &view).await?;
-    let all = reports
-        .iter()
-        .filter_map(|(node, report)| Some((view.label_of(*node)?, facts(&view, *node, report))));
+    let all = reports.iter().filter_map(|(node, report)| {
+        Some((view.label_of(*node)?, facts(&view, &broker.caller, *node, report)))
+    });
     Ok(hcube_health::assess(&cluster, &all.collect()))
 }
 
-fn facts(view: &ClusterView, node: NodeId, report: &NodeReport) -> PeerFacts {
+fn facts(view: &ClusterView, caller: &Caller, node: NodeId, report: &NodeReport) -> PeerFacts {
     let observed = &report.observations;
     let link = |other: NodeId| {
         let fact = match report.links.as_ref()?.missing_ms(other) {
@@ -50,8 +54,27 @@ fn facts(view: &ClusterView, node: NodeId, report: &NodeReport) -> PeerFacts {
             is_slow: matches!(observed.illness, Some(Illness::DiskSlow | Illness::DiskStalled)),
             sync_ms: observed.sync_ms,
         },
-        data: DataFacts::default(),
+        data: data_facts(&view.meta, caller, &report.damage),
         clock_offset_ms: report.clock_offset_ms,
         slots_ahead_ms: report.slots_ahead_ms,
+    }
+}
+
+fn data_facts(meta: &Meta, caller: &Caller, damage: &DamageReport) -> DataFacts {
+    let may_see =
+        |name: Name| caller.check(&meta.access, TopicAccess::Describe, meta.target_topic(&name)).is_ok();
+    let lost = |records: &LostRecords| LostOffsets {
+        topic: records.topic.parse().is_ok_and(may_see).then(|| records.topic.clone()),
+        partition: records.partition,
+        first: records.first,
+        last: records.end.saturating_sub(1),
+    };
+    DataFacts {
+        damaged: damage.waiting,
+        untrusted_replicas: damage.untrusted_replicas,
+        stuck_replicas: damage.stuck_replicas,
+        repaired: damage.repaired,
+        lost: damage.lost.iter().map(lost).collect(),
+        scrub_overdue_ms: damage.scrub.overdue_ms,
     }
 }

@@ -74,6 +74,7 @@ pub struct NodeReport {
     pub clock_offset_ms: i64,
     /// See [`crate::Status::slots_ahead_ms`].
     pub slots_ahead_ms: u64,
+    pub damage: crate::damage::DamageReport,
     pub observations: crate::Observations,
 }
 
