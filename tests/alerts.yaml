@@ -84,6 +84,18 @@ tests:
         eval_time: 50m
         exp_samples: [{labels: '{alertname="HypercubeKafkaGroupStandsStill", group="stopped"}', value: 1}]
 
+  - name: a token is reported from two weeks before its end until its old secret is retired
+    interval: 1m
+    input_series:
+      - {series: 'hcube_token_expiry_time_seconds{namespace="shop", hypercube="demo", pod="demo-0", token="ci"}', values: 1210800x59 7776000x20}
+      - {series: 'hcube_token_expiry_time_seconds{namespace="shop", hypercube="demo", pod="demo-0", token="new"}', values: 7776000x80}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="HypercubeTokenExpires"}', eval_time: 15m}
+      - expr: count by (token) (ALERTS{alertname="HypercubeTokenExpires", alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{token="ci"}', value: 1}]
+      - {expr: 'ALERTS{alertname="HypercubeTokenExpires"}', eval_time: 70m}
+
   - name: a compaction that stays due for more than an hour is reported until it is done
     interval: 1m
     input_series:

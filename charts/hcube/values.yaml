@@ -104,6 +104,7 @@ hypercube:
   #   resources: {requests: {cpu: 500m, memory: 512Mi}}
   #   service: {type: LoadBalancer}
   #   hosts: [hcube.example.org]
+  #   access: {kafkaListeners: {certificates: {caSecretName: clients-ca}, plaintext: Login}}
   #   featureLevel: 1
   spec: {}
 

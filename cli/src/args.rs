@@ -10,7 +10,7 @@ use hcube_verify::bench::BenchArgs;
 use hcube_verify::demo::DemoArgs;
 use hcube_verify::verify::VerifyArgs;
 
-use crate::access::args::{AuthCommand, BlockArgs, TokenCommand};
+use crate::access::args::{AuthCommand, BlockArgs, TokenCommand, UserCommand};
 use crate::cluster::args::ClusterCommand;
 use crate::cluster::console::args::ConsoleArgs;
 use crate::install::config::args::ConfigCommand;
@@ -176,9 +176,12 @@ pub enum Command {
     /// Open the web console, which shows the hypercube, messages, consumer groups and problems; prints its address
     #[command(aliases = ["ui", "dashboard", "web"])]
     Console(ConsoleArgs),
-    /// Create, list and revoke tokens for clients outside of Kubernetes
+    /// Create, renew and revoke tokens for clients outside of Kubernetes
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Create, list and delete users for Kafka clients with SCRAM
+    #[command(subcommand)]
+    User(UserCommand),
     /// Check rights, and list the access rules
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -278,6 +281,9 @@ pub enum TransactionSubcommand {
     Abort {
         /// Its transactional id, from `hcube transaction list`
         id: String,
+        /// Its owner, as in the list
+        #[arg(long)]
+        owner: Option<String>,
     },
 }
 

@@ -18,7 +18,7 @@ let chosen = 0;
 /** All places to go to, as name, address and kind. */
 function places() {
   return [
-    ...["cube", "peers", "topics", "groups", "problems", "publish"].map((name) => [name, name === "cube" ? "#/" : `#/${name}`, "view"]),
+    ...["cube", "peers", "topics", "groups", "problems", "publish", "access"].map((name) => [name, name === "cube" ? "#/" : `#/${name}`, "view"]),
     ...userTopics().map(({ name }) => [name, address(["topics", name]), "topic"]),
     ...allGroups().map((group) => [group.name ?? group.group, groupAddress(group), `${group.kind === "kafka" ? "Kafka group" : "group"} of ${group.topic}`]),
     ...(cluster.value?.members ?? []).map(({ label, client_address: at }) => [`peer ${label}`, `#/peers/${label}`, at]),

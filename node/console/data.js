@@ -35,6 +35,9 @@ function hasTransactions() {
 /** The disks of the peers that respond. @type {Poll<import("./types.d.ts").Disk[]>} */
 export const disks = new Poll(async () => (await get("/v1/cluster/disks")).disks, 5);
 
+/** The sender of this page's requests, and the tokens that it may see. @type {Poll<import("./types.d.ts").AccessStatus>} */
+export const accessStatus = new Poll(() => get("/v1/access/status"), 5);
+
 /** The load of the peers, and what has moved because of it. @type {Poll<import("./types.d.ts").Load>} */
 export const load = new Poll(() => get("/v1/cluster/load"), 10);
 

@@ -1,5 +1,7 @@
 // The list of consumer groups: how far they are behind, and when they will have caught up.
 
+import { splitOwner } from "./access.js";
+import { accessStatus } from "./data.js";
 import { h } from "./dom.js";
 import { count, duration, shellWord } from "./format.js";
 import { allGroups, areGroupsRead, groupAgeText, groupGaps, keyOf } from "./group-data.js";
@@ -15,8 +17,13 @@ import { blockedLag } from "./transactions.js";
 let topic = "";
 
 /** @param {GroupRow} group */
+function named(group) {
+  return splitOwner(group.name ?? group.group, accessStatus.value);
+}
+
+/** @param {GroupRow} group */
 function groupLink(group) {
-  return [h("a", { href: groupAddress(group) }, h("bdi", {}, group.name ?? group.group)), group.kind === "kafka" && h("small", {}, " Kafka")];
+  return [h("a", { href: groupAddress(group) }, h("bdi", {}, named(group).name)), group.kind === "kafka" && h("small", {}, " Kafka")];
 }
 
 /** A column that is unknown for groups that cannot be read. @param {Column} column @returns {Column} */
@@ -26,7 +33,8 @@ function measured(column) {
 
 /** @type {Column[]} */
 const COLUMNS = [
-  { title: "Group", value: (group) => group.name ?? group.group, cell: groupLink },
+  { title: "Group", value: (group) => named(group).name, cell: groupLink },
+  { title: "Owner", value: (group) => named(group).owner, cell: (group) => named(group).owner || "–" },
   { title: "Topic", value: (group) => group.topic, cell: (group) => h("a", { href: address(["topics", group.topic]) }, group.topic) },
   measured({ title: "Behind", isNumber: true, value: ({ lag }) => lag, cell: ({ lag, samples, without_commit: withoutCommit }) => [
     h("span", { class: "rate" }, sparkline(samples.map((sample) => sample.lag)), h("span", {}, count(lag))),
@@ -45,7 +53,8 @@ const COLUMNS = [
  * @param {string} [prefix] for a table in the view of a topic, which needs no column for it
  */
 export function groupTable(rows, prefix) {
-  return table({ label: "Groups", columns: COLUMNS.filter(({ title }) => !prefix || title !== "Topic"), rows, key: keyOf, prefix });
+  const hidden = [prefix && "Topic", !rows.some((group) => named(group).owner) && "Owner"];
+  return table({ label: "Groups", columns: COLUMNS.filter(({ title }) => !hidden.includes(title)), rows, key: keyOf, prefix });
 }
 
 export default {
@@ -64,7 +73,7 @@ export default {
         command(`hcube work ${shellWord(topic || "TOPIC")} --group mailer -- ./send-mail`));
     }
     const filter = listFilter();
-    const found = all.filter((group) => [group.name ?? group.group, group.topic].some((name) => name.toLowerCase().includes(filter)));
+    const found = all.filter((group) => [group.name ?? group.group, named(group).owner, group.topic].some((name) => name.toLowerCase().includes(filter)));
     return h("div", { class: "list" },
       h("div", { class: "heading" }, h("h1", {}, "Consumer groups", topic && [" of ", topic]), listFilterField("Filter groups"), topic && h("a", { class: "button", href: "#/groups" }, "Show all")),
       notices(gaps),

@@ -1,9 +1,10 @@
 // Begins the console: finds the view of an address, draws the page around it, and handles the keys that work everywhere.
 
+import accessView from "./access-view.js";
 import { access, useToken } from "./api.js";
 import { openCommandLine } from "./command-line.js";
 import cubeView from "./cube-view.js";
-import { cluster, disks, findings, topics, transactions } from "./data.js";
+import { accessStatus, cluster, disks, findings, topics, transactions } from "./data.js";
 import { closeDialog, drawDialog, isDialogOpen, openHelp } from "./dialogs.js";
 import { draw, h } from "./dom.js";
 import { count, duration } from "./format.js";
@@ -49,6 +50,7 @@ function viewOf({ parts: [name, first, second] }) {
     case "publish": return publishView;
     case "groups":
     case "kafka-groups": return second ? groupView : groupsView;
+    case "access": return accessView;
     case "problems": return problemsView;
     default: return cubeView;
   }
@@ -86,12 +88,14 @@ const ICONS = {
   Cube: "M4 9h11v11H4zM9 4h11v11M4 9l5-5M15 9l5-5M15 20l5-5",
   Topics: "M4 6h16M4 12h16M4 18h10",
   Groups: "M5 5v14M5 8h9M5 12h14M5 16h6",
+  Access: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3",
   Problems: "M12 4l9 16H3zM12 10v5M12 17.5v.5",
 };
 
 function navigation() {
   const found = problems().length;
   const links = [["Cube", "#/", ""], ["Topics", "#/topics", "topics"], ["Groups", "#/groups", "groups"], ["Problems", "#/problems", "problems"]];
+  if (accessStatus.value && accessStatus.value.identity !== "anyone") links.push(["Access", "#/access", "access"]);
   const current = { publish: "topics", "kafka-groups": "groups", peers: "", plan: "" }[route.parts[0] ?? ""] ?? route.parts[0] ?? "";
   return h("nav", { "aria-label": "Views" }, links.map(([name, href, part]) =>
     h("a", { href, "aria-current": current === part ? "page" : null },
@@ -133,7 +137,7 @@ function tokenForm() {
   return h("form", { class: "token", onsubmit: submit },
     h("h1", {}, "This hypercube needs a token"),
     h("p", {}, "It stays in this tab and is forgotten when you close it. An administrator creates one with:"),
-    command("hcube token create console --can publish,subscribe --topics '*'"),
+    command("hcube token create console --can publish,subscribe,observe --topics '*'"),
     access.reason !== "" && h("p", { class: "failure", role: "alert" }, access.reason),
     h("label", { for: "token" }, "Token"),
     h("div", { class: "row" },
@@ -177,6 +181,6 @@ addEventListener("hashchange", () => {
   closeDialog();
   navigate();
 });
-for (const poll of [cluster, topics, ...groupPolls, disks, findings, transactions]) poll.start();
+for (const poll of [accessStatus, cluster, topics, ...groupPolls, disks, findings, transactions]) poll.start();
 setInterval(redraw, CLOCK_MS);
 navigate();

@@ -1,6 +1,7 @@
 // All problems that the shared data shows.
 
-import { cluster, disks, findings, topics, transactions } from "./data.js";
+import { tokenProblems } from "./access.js";
+import { accessStatus, cluster, disks, findings, topics, transactions } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { clusterProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
@@ -18,6 +19,7 @@ export function problems() {
     ...topicProblems(down, ofCluster),
     ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0),
     ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), blockedLag),
+    ...tokenProblems(accessStatus.current?.secrets ?? []),
   ];
 }
 
@@ -28,6 +30,7 @@ export function gaps() {
     ...(topics.isStale ? ["The topics cannot be read."] : []),
     ...(transactions.isStale ? ["The transactions cannot be read."] : []),
     ...(disks.isStale ? ["The disks cannot be read."] : []),
+    ...(accessStatus.isStale ? ["The tokens cannot be read."] : []),
     ...(areGroupsRead() ? groupGaps() : ["The groups have not been read yet."]),
   ];
 }

@@ -8,6 +8,28 @@ export interface Description {
 
 export type Child = Description | string | number | null | undefined | false | Child[];
 
+export interface Secret {
+  token: string;
+  previous: boolean;
+  expires_at_ms: number | null;
+  last_used_ms: number | null;
+  expires_soon: boolean;
+}
+
+export interface AccessStatus {
+  identity: string;
+  scope: string;
+  observes: boolean;
+  inspects: boolean;
+  secrets: Secret[];
+}
+
+export interface User {
+  mechanisms: string[];
+  blocked: boolean;
+  acls: { permission: string; operation: string; resource: string; name: string; prefixed: boolean }[];
+}
+
 export type MemberState = "up" | "down" | "unknown" | "joining" | "leaving";
 
 export interface Finding {

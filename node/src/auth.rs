@@ -4,7 +4,7 @@
 //!   with its own copy of the issuer's signing keys, so clients are not locked out while an issuer is unreachable.
 //! - Other clients send a static token, whose hash is part of the replicated access rules.
 //!
-//! What the sender may do is decided by [`Access::authorize`].
+//! What the sender may do is decided by [`Meta::authorize`](hcube_core::meta::Meta::authorize).
 
 mod cache;
 mod config;
@@ -21,7 +21,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use hcube_core::access::{Access, Identity};
+use hcube_core::access::{Access, Accounts, Identity, TokenSecret};
+use hcube_core::topic::Name;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
@@ -111,10 +112,27 @@ impl Authenticator {
 fn static_token(bearer: &[u8], access: &Access, now: SystemTime) -> Result<Authenticated, AuthError> {
     let hash: [u8; 32] = Sha256::digest(bearer).into();
     let (name, token) = access.token_by_hash(&hash).ok_or(AuthError::UnknownToken)?;
-    let expires_at = token.expires_at_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
+    holder(name, TokenSecret { sha256: hash, expires_at_ms: token.expires_at_ms }, now)
+}
+
+/// Authenticates the sender of a static token that was renewed since.
+pub(crate) fn previous_secret(
+    bearer: &[u8],
+    accounts: &Accounts,
+    now: SystemTime,
+) -> Result<Authenticated, AuthError> {
+    let hash: [u8; 32] = Sha256::digest(bearer.trim_ascii()).into();
+    let mut secrets =
+        accounts.previous_secrets.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, *one)));
+    let (name, secret) = secrets.find(|(_, secret)| secret.sha256 == hash).ok_or(AuthError::UnknownToken)?;
+    holder(name, secret, now)
+}
+
+fn holder(name: &Name, secret: TokenSecret, now: SystemTime) -> Result<Authenticated, AuthError> {
+    let expires_at = secret.expires_at_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
     if let Some(ago) = expires_at.and_then(|end| now.duration_since(end).ok()) {
         return Err(AuthError::Expired { seconds_ago: ago.as_secs() });
     }
     let identity = Identity::Token { name: name.clone() };
-    Ok(Authenticated { identity, expires_at, token_id: Some(TokenId::Static(hash)) })
+    Ok(Authenticated { identity, expires_at, token_id: Some(TokenId::Static(secret.sha256)) })
 }

@@ -27,6 +27,7 @@ mod reassignments;
 mod redirect;
 mod request;
 mod sasl;
+mod scram;
 mod settings;
 mod topics;
 mod transactions;

@@ -58,6 +58,7 @@ pub struct Metrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
     pub(crate) auth: AuthMetrics,
+    pub(crate) tokens: auth::TokenMetrics,
     pub(crate) consumer_groups: GroupMetrics,
     pub(crate) kafka_groups: KafkaGroupMetrics,
     requests: Family<RequestLabels, Counter>,
@@ -131,12 +132,14 @@ impl Metrics {
         let mut registry = Registry::with_prefix("hcube");
         let http = HttpMetrics::register(registry.sub_registry_with_prefix("http"));
         let auth = AuthMetrics::register(registry.sub_registry_with_prefix("signing_keys"));
+        let tokens = auth::TokenMetrics::register(registry.sub_registry_with_prefix("token"));
         let consumer_groups = GroupMetrics::register(registry.sub_registry_with_prefix("group"));
         let kafka_groups = KafkaGroupMetrics::register(registry.sub_registry_with_prefix("kafka_group"));
         let mut metrics = Self {
             registry,
             http,
             auth,
+            tokens,
             consumer_groups,
             kafka_groups,
             requests: Family::default(),

@@ -8,10 +8,12 @@ use std::time::Duration;
 use hcube_core::tree::CollectTree as _;
 use hcube_tls::server::{CertificateSource, PeerCertificates};
 use hcube_tls::tokio_rustls::TlsAcceptor;
+use hcube_tls::users::UserAuthorities;
 use tokio::time::sleep;
 
 use crate::Node;
 use crate::blocking_task::spawn_blocking;
+use crate::service::access::admission::Senders;
 use crate::service::cluster::phase::closed;
 use crate::service::{AccessConfig, Service};
 
@@ -20,7 +22,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct PortTls {
-    pub acceptor: TlsAcceptor,
+    acceptor: TlsAcceptor,
+    /// For the port that requires certificates.
+    users: Option<(TlsAcceptor, Arc<UserAuthorities>)>,
     certificates: Arc<PeerCertificates>,
 }
 
@@ -41,9 +45,31 @@ impl PortTls {
             names: names(node, hosts),
         })?;
         let acceptor = TlsAcceptor::from(Arc::new(certificates.http_config()?));
-        let tls = Self { acceptor, certificates };
+        let mut tls = Self { acceptor, users: None, certificates };
+        if let Some((_, file)) = &config.certificates_listener {
+            let authorities = UserAuthorities::new(file.clone());
+            if let Err(error) = authorities.refresh() {
+                tracing::warn!(%error, "certificates of users are refused until their authorities can be read");
+            }
+            let config = Arc::clone(&authorities).server_config(Arc::clone(&tls.certificates))?;
+            tls.users = Some((Arc::new(config).into(), authorities));
+        }
         tls.update_metrics(node);
         Ok(tls)
+    }
+
+    /// `None` for the port without TLS.
+    pub fn acceptor(&self, senders: Senders) -> Option<&TlsAcceptor> {
+        match senders {
+            Senders::Clients | Senders::Administrators => Some(&self.acceptor),
+            Senders::Certified => self.users.as_ref().map(|(acceptor, _)| acceptor),
+            Senders::Plaintext => None,
+        }
+    }
+
+    fn refresh(&self) -> Vec<hcube_tls::Error> {
+        let of_users = self.users.as_ref().and_then(|(_, authorities)| authorities.refresh().err());
+        self.certificates.refresh().into_iter().chain(of_users).collect()
     }
 
     /// Keeps the certificates up to date until the server shuts down. Open connections keep theirs.
@@ -54,9 +80,9 @@ impl PortTls {
                 () = sleep(REFRESH_INTERVAL) => {}
                 () = closed(&mut phases) => return,
             }
-            let certificates = Arc::clone(&self.certificates);
+            let tls = self.clone();
             // Reads files and creates a key.
-            let refreshed = spawn_blocking(move || certificates.refresh()).await;
+            let refreshed = spawn_blocking(move || tls.refresh()).await;
             for error in refreshed.unwrap_or_default() {
                 tracing::warn!(%error, "cannot read a certificate; the previous one stays in use");
             }

@@ -71,6 +71,18 @@ pub struct Args {
     /// Further OpenID Connect issuers to trust, as a JSON list or a file with one: [{"url": "https://..."}]
     #[arg(long, env = "HCUBE_ISSUERS", value_name = "JSON|FILE", requires = "tls_dir")]
     pub issuers: Option<String>,
+    /// Port for Kafka clients with certificates, such as 9093. +N is the client port plus N. Use the same value on all peers
+    #[arg(long, env = "HCUBE_KAFKA_CERTIFICATES_PORT", value_name = "PORT", requires_all = ["tls_dir", "kafka_client_ca"])]
+    pub kafka_certificates_port: Option<String>,
+    /// File with the authorities that issue these certificates; read again every 30 s
+    #[arg(long, env = "HCUBE_KAFKA_CLIENT_CA", value_name = "FILE", requires = "kafka_certificates_port")]
+    pub kafka_client_ca: Option<PathBuf>,
+    /// Port for Kafka clients with SCRAM and without TLS, such as 9092 or +N. Keep it within a trusted network
+    #[arg(long, env = "HCUBE_KAFKA_PLAINTEXT_PORT", value_name = "PORT", requires = "tls_dir")]
+    pub kafka_plaintext_port: Option<String>,
+    /// At that port, a client without a login is User:ANONYMOUS, which needs ACLs like any user
+    #[arg(long, env = "HCUBE_KAFKA_ANONYMOUS")]
+    pub kafka_anonymous: bool,
     /// Listen on other addresses than loopback although any client can read and change all data
     #[arg(long, env = "HCUBE_INSECURE", conflicts_with = "tls_dir")]
     pub insecure: bool,
@@ -155,6 +167,11 @@ impl Args {
             certificate_dir: self.certificate_dir.clone(),
             namespace: self.home_namespace.clone(),
             issuers: trusted_issuers(self.audience.as_deref(), self.issuers.as_deref())?,
+            certificates_listener: self
+                .user_port(self.kafka_certificates_port.as_deref())?
+                .zip(self.kafka_client_ca.clone()),
+            plaintext_port: self.user_port(self.kafka_plaintext_port.as_deref())?,
+            allows_anonymous: self.kafka_anonymous,
         };
         // An empty environment variable sets nothing.
         let origins = self.allowed_origin.iter().filter(|origin| !origin.trim().is_empty());
@@ -175,6 +192,15 @@ impl Args {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
             None => (config, http),
         })
+    }
+
+    /// Parses `PORT` or `+N`. An empty environment variable sets nothing.
+    fn user_port(&self, text: Option<&str>) -> anyhow::Result<Option<u16>> {
+        let Some(text) = text.map(str::trim).filter(|text| !text.is_empty()) else { return Ok(None) };
+        let base = if text.starts_with('+') { self.client_listen.port() } else { 0 };
+        let port = text.parse().ok().filter(|number| *number > 0).and_then(|number| base.checked_add(number));
+        port.map(Some)
+            .with_context(|| format!("{text:?} is no port for Kafka clients; use 1 to 65535, or +N"))
     }
 
     /// Recognizes the pods of all operator versions. A setting for that would restart them when the operator is upgraded.
@@ -204,6 +230,10 @@ impl Args {
             ("HCUBE_AUDIENCE", list(&self.audience)),
             ("HCUBE_HOME_NAMESPACE", self.home_namespace.clone()),
             ("HCUBE_ISSUERS", list(&self.issuers)),
+            ("HCUBE_KAFKA_CERTIFICATES_PORT", list(&self.kafka_certificates_port)),
+            ("HCUBE_KAFKA_CLIENT_CA", list(self.kafka_client_ca.iter().map(path))),
+            ("HCUBE_KAFKA_PLAINTEXT_PORT", list(&self.kafka_plaintext_port)),
+            ("HCUBE_KAFKA_ANONYMOUS", self.kafka_anonymous.to_string()),
             ("HCUBE_INSECURE", self.insecure.to_string()),
             ("HCUBE_ZONE", self.zone.clone()),
             ("HCUBE_FEATURE_LEVEL", self.feature_level.to_string()),

@@ -1,4 +1,5 @@
 //! The two ports of a node: one for clients of HTTP and Kafka, and one for administration. Each has its own listener and limits.
+//! The optional ports for Kafka's users share those of the first.
 
 mod connection;
 mod listener;
@@ -19,6 +20,7 @@ use crate::http::{AppState, Hosts, router};
 use crate::port_tls::PortTls;
 use crate::service::Service;
 use crate::service::access::admission::Senders;
+use crate::service::access::token_use;
 use crate::service::cluster::phase::{self, Phase};
 use crate::service::cluster::ready;
 use crate::service::kafka_groups::kafka_lag;
@@ -34,6 +36,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Server {
     client_address: SocketAddr,
     admin_address: SocketAddr,
+    user_addresses: Vec<SocketAddr>,
     phases: watch::Sender<Phase>,
     /// Each listener has a receiver while it expects requests.
     in_use: watch::Sender<()>,
@@ -59,6 +62,18 @@ impl Server {
         };
         let (client, admin) = (bind(client)?, bind(admin)?);
         let (client_address, admin_address) = (client.local_addr()?, admin.local_addr()?);
+        let mut sockets = vec![(client, Senders::Clients)];
+        let mut user_addresses = Vec::new();
+        let certified =
+            config.access.certificates_listener.as_ref().map(|(port, _)| (*port, Senders::Certified));
+        for (port, senders) in
+            certified.into_iter().chain(config.access.plaintext_port.map(|port| (port, Senders::Plaintext)))
+        {
+            let socket = bind(SocketAddr::new(client_address.ip(), port))?;
+            user_addresses.push(socket.local_addr()?);
+            tracing::info!(port, ?senders, "serving Kafka's users");
+            sockets.push((socket, senders));
+        }
         let phases = watch::Sender::new(Phase::Serving);
         let shared = config.shared_hosts.iter().chain(&config.announced_address).map(SharedHost::host);
         let hosts = Hosts::new(config.hosts.iter().map(String::as_str).chain(shared));
@@ -75,19 +90,25 @@ impl Server {
             tasks.spawn(tls.clone().renew(Arc::clone(&service)).boxed());
         }
         tasks.spawn(kafka_lag::update_metrics(Arc::clone(&service)).boxed());
+        tasks.spawn(token_use::report(Arc::clone(&service)).boxed());
         let app = Arc::new(AppState { service, hosts, tls });
         let in_use = watch::Sender::new(());
-        let client = Listener::new(client, Senders::Clients, Arc::clone(&app));
+        let client = Listener::new("client", sockets, Arc::clone(&app));
         tasks.spawn(client.run(router::client(Arc::clone(&app)), in_use.subscribe()).boxed());
-        let admin = Listener::new(admin, Senders::Administrators, Arc::clone(&app));
+        let admin = Listener::new("admin", vec![(admin, Senders::Administrators)], Arc::clone(&app));
         tasks.spawn(admin.run(router::admin(app), in_use.subscribe()).boxed());
         tracing::info!(client = %client_address, admin = %admin_address, "serving HTTP");
-        Ok(Self { client_address, admin_address, phases, in_use, tasks })
+        Ok(Self { client_address, admin_address, user_addresses, phases, in_use, tasks })
     }
 
     /// The address of the client port.
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
+    }
+
+    /// The addresses for Kafka's users: first that with certificates, then that without TLS.
+    pub fn user_addresses(&self) -> &[SocketAddr] {
+        &self.user_addresses
     }
 
     /// The address of the administration port.

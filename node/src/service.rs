@@ -28,8 +28,8 @@ use crate::Node;
 use crate::auth::IssuerConfig;
 use crate::memory_shares as shares;
 use access::audit::AuditLog;
-use access::caller::AccessControl;
 use access::clients::ClientRegistry;
+use access::control::AccessControl;
 use cluster::phase::Phase;
 use cluster::plan_cache::PlanCache;
 use cluster::ready::Readiness;
@@ -159,6 +159,12 @@ pub struct AccessConfig {
     pub namespace: String,
     /// The trusted issuers of tokens.
     pub issuers: Vec<IssuerConfig>,
+    /// A port for Kafka's users with certificates, and the file with the authorities that issue them.
+    pub certificates_listener: Option<(u16, PathBuf)>,
+    /// A port for Kafka's users without TLS. Both are at the IP address of the client port.
+    pub plaintext_port: Option<u16>,
+    /// Whether a client without a login is `User:ANONYMOUS` there.
+    pub allows_anonymous: bool,
 }
 
 /// What all requests of clients share.

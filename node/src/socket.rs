@@ -34,6 +34,12 @@ impl ClientSocket {
         Some((tls.server_name(), socket.local_addr().ok()?))
     }
 
+    /// The subject of the client's certificate, which the handshake has verified.
+    pub fn subject(&self) -> Option<String> {
+        let Self::Tls(stream) = self else { return None };
+        hcube_tls::users::subject(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
     /// Registers the socket with the runtime of the core instead of the current one.
     ///
     /// # Errors

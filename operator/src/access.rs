@@ -10,7 +10,9 @@ mod policy;
 
 use std::time::Duration;
 
-use hcube_api::access::AccessPolicy;
+use hcube_api::accounts::PolicyDefinition;
+use hcube_core::access::Right;
+use hcube_core::feature;
 use hcube_crd::Hypercube;
 
 #[cfg(test)]
@@ -55,8 +57,18 @@ pub(crate) async fn update_rules(
 ) -> Vec<Notice> {
     let namespaces = namespaces::admitted(hypercube, &context.stores.namespaces);
     let grants = context.stores.grants_of(input.names);
-    let (policy, mut outcomes) =
+    let (mut policy, mut outcomes) =
         policy::build(input.names, namespaces, &hypercube.spec.access.quotas, &grants);
+    // Older peers would refuse all rules because of this right.
+    if input.observed.view.as_ref().is_some_and(|view| view.cluster.feature_level < feature::ACCOUNTS) {
+        policy.observing_grants.clear();
+        for (grant, outcome) in grants.iter().zip(&mut outcomes) {
+            if grant.spec.verbs.contains(&Right::Observe) && *outcome == GrantOutcome::Applied {
+                let message = "observe needs feature level 4; finish the upgrade. The other verbs apply";
+                *outcome = GrantOutcome::Waiting("HypercubeNotReady", message.into());
+            }
+        }
+    }
     let sent = match input.phase() {
         BootstrapPhase::Done(_) if input.observed.view.is_some() => {
             let sent = send_to_any(peers, |peer| send(context, peer, &policy));
@@ -92,7 +104,7 @@ pub(crate) async fn update_rules(
 async fn send(
     context: &Context,
     peer: &PeerEndpoint,
-    policy: &AccessPolicy,
+    policy: &PolicyDefinition,
 ) -> Result<(), hcube_client::Error> {
     if context.peers.access_policy(peer).await? == *policy {
         return Ok(());

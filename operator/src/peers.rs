@@ -4,7 +4,7 @@ pub(crate) mod any_peer;
 mod http;
 
 use futures_util::future::BoxFuture;
-use hcube_api::access::AccessPolicy;
+use hcube_api::accounts::PolicyDefinition;
 use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
@@ -114,10 +114,10 @@ pub trait PeerClient: Send + Sync {
         peer: &'a PeerEndpoint,
         change: &'a TopicChange,
     ) -> BoxFuture<'a, Result<(), Error>>;
-    fn access_policy<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<AccessPolicy, Error>>;
+    fn access_policy<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PolicyDefinition, Error>>;
     fn set_access_policy<'a>(
         &'a self,
         peer: &'a PeerEndpoint,
-        policy: &'a AccessPolicy,
+        policy: &'a PolicyDefinition,
     ) -> BoxFuture<'a, Result<(), Error>>;
 }

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { after, before, test } from "node:test";
 
 import { HCUBE, Hypercube, launchBrowser, openPage } from "./hypercube.js";
@@ -47,6 +48,28 @@ test("the page asks for a token and keeps it for the tab", async () => {
   assert.equal(await page.getByRole("button", { name: /^(Change|Purge|Delete)/ }).count(), 0);
   assert.deepEqual(errors, []);
   await page.context().close();
+});
+
+test("an administrator sees users, owners of groups, and a token that expires", async () => {
+  const token = (await hypercube.hcube("token", "create", "shop", "--can", "subscribe", "--topics", "*", "--expires", "3d")).trim();
+  const file = `${hypercube.environment.HCUBE_LOCAL_DIR}/token`;
+  await hypercube.hcube("user", "create", "<b>alice", "--password-file", file);
+  await hypercube.hcube("group", "create", "orders", "billing", "--owner", "token:shop");
+  for (const secret of [token, (await readFile(file, "utf8")).trim()]) {
+    const { page, errors } = await openPage(browser, { ignoreHTTPSErrors: true });
+    await page.goto(`https://127.0.0.1:${hypercube.port}/console/#/problems`);
+    await page.getByLabel("Token").fill(secret);
+    await page.keyboard.press("Enter");
+    await page.getByText("hcube token renew shop").waitFor();
+    await page.getByRole("link", { name: "Access" }).click();
+    await page.getByText(secret === token ? "Only administrators" : "User:<b>alice").waitFor();
+    await page.getByRole("link", { name: "Groups" }).click();
+    await page.getByRole("link", { name: "billing", exact: true }).waitFor();
+    assert.equal(await page.getByRole("cell", { name: "token:shop" }).count(), secret === token ? 0 : 1);
+    assert.deepEqual(errors, []);
+    await page.context().close();
+  }
+  await hypercube.hcube("token", "revoke", "shop");
 });
 
 test("hcube console needs no token in the page", async () => {

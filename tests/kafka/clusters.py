@@ -80,13 +80,15 @@ class Cluster:
     directory: Path
     # Only for Kafka. The peers of hcube are in `hcube local status`.
     pids: list[int] = field(default_factory=list)
+    # The settings of librdkafka with which an administrator connects.
+    login: dict[str, str] = field(default_factory=dict)
 
     @property
     def servers(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def admin(self) -> AdminClient:
-        return AdminClient({"bootstrap.servers": self.servers, "log_level": 0})
+        return AdminClient({"bootstrap.servers": self.servers, "log_level": 0, **self.login})
 
     def create(self, topic: str, partitions: int, settings: dict[str, str] | None = None) -> None:
         admin = self.admin()
@@ -126,7 +128,7 @@ class Cluster:
 
 @contextmanager
 def hcube(peers: int, *options: str) -> Iterator[Cluster]:
-    port = 20000 + os.getpid() % 30 * 300
+    port = int(os.environ.get("HCUBE_BASE_PORT", 20000 + os.getpid() % 30 * 300))
     with tempfile.TemporaryDirectory() as directory:
         place = ["--dir", f"{directory}/hypercube"]
         run([HCUBE, "local", "up", "--peers", str(peers), "--base-port", str(port), *place, *options])
@@ -137,7 +139,10 @@ def hcube(peers: int, *options: str) -> Iterator[Cluster]:
 
 
 @contextmanager
-def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
+def kafka(
+    brokers: int, options: list[str] = SHORT_LIVED, adjust: Callable[[Cluster, dict[str, object]], None] = lambda *_: None
+) -> Iterator[Cluster]:
+    """`adjust` can change the settings of each broker."""
     with tempfile.TemporaryDirectory() as directory, ExitStack() as processes:
         cluster = Cluster("Kafka", [free_port() for _ in range(brokers)], Path(directory))
         controllers = [f"127.0.0.1:{free_port()}" for _ in range(brokers)]
@@ -154,6 +159,7 @@ def kafka(brokers: int, options: list[str] = SHORT_LIVED) -> Iterator[Cluster]:
                 "transaction.state.log.replication.factor": brokers,
                 "transaction.state.log.min.isr": brokers // 2 + 1,
             }
+            adjust(cluster, settings)
             file = cluster.properties(f"broker-{number}", settings)
             run(java("kafka.tools.StorageTool", "format", "-t", "aGN1YmUtYmVuY2gtMDAwMQ", "-c", file))
             broker = processes.enter_context(running(f"broker-{number}", java("kafka.Kafka", file, options=options)))

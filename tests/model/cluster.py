@@ -6,34 +6,58 @@ import re
 import ssl
 import subprocess
 import time
+import uuid
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from outcomes import Mismatch, Unavailable
 
 PEERS = 5
+# What precedes the names of the first tenant's groups for others.
+FIRST = "TOKEN5.first.."
 EXIT_NOT_FOUND = 3
 EXITS_UNAVAILABLE = (4, 5)
 TEMPORARY = re.compile(r"\b(no-leader|not-ready|overloaded|publish-unknown|timeout):|has no leader")
 
 
 class Cluster:
-    def __init__(self, directory: Path, base_port: int, has_tls: bool) -> None:
+    def __init__(self, directory: Path, base_port: int, has_tls: bool, has_tenants: bool) -> None:
         self.directory = directory
         self.local = directory / "local"
         self.ports = range(base_port, base_port + PEERS)
-        self.has_tls = has_tls
+        self.has_tls = has_tls or has_tenants
+        self.has_tenants = has_tenants
         self.tls: ssl.SSLContext | None = None
-        self.token = ""
+        # The file with the token of each sender. That of most requests has the empty name.
+        self.token_files = dict.fromkeys(["", "observer", "administrator"], self.local / "token")
+
+    def token(self, sender: str = "") -> str:
+        return self.token_files[sender].read_text().strip() if self.has_tls else ""
+
+    def issue(self, sender: str, *arguments: str) -> None:
+        """Creates or renews a token, and uses it once all peers know it."""
+        name = uuid.uuid4().hex
+        self.token_files[name] = self.directory / name
+        self.token_files[name].write_text(self.command("token", *arguments)[0]["token"])
+        for port in self.ports:
+            for _ in range(100):
+                with suppress(Mismatch):
+                    self.command("auth", "can-i", "describe", "any", port=port, sender=name)
+                    break
+                time.sleep(0.1)
+        self.token_files[sender] = self.token_files.pop(name)
 
     def start(self) -> None:
         tls = ["--tls"] if self.has_tls else []
         self.command("local", "up", "--peers", PEERS, "--slots", 16, "--base-port", self.ports[0], *tls)
         if self.has_tls:
             self.tls = ssl.create_default_context(cafile=self.local / "ca.crt")
-            self.token = (self.local / "token").read_text().strip()
+        if self.has_tenants:
+            for sender, rights in {"": "publish,subscribe,create,delete", "second": "subscribe", "observer": "subscribe,observe"}.items():
+                self.issue(sender, "create", sender or "first", "--can", rights, "--topics", "*")
 
-    def command(self, *arguments: object, port: int | None = None, stdin: str = "", accepted: int = 0) -> list[Any]:
+    def command(self, *arguments: object, port: int | None = None, stdin: str = "", accepted: int = 0, sender: str = "") -> list[Any]:
         """Returns the printed documents. `accepted` is an exit code beside 0."""
         # The user's settings must not select another hypercube.
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.directory), "HCUBE_LOCAL_DIR": str(self.local)}
@@ -41,7 +65,7 @@ class Cluster:
         if port:
             words += ["--endpoint", f"{'https' if self.has_tls else 'http'}://127.0.0.1:{port}"]
             if self.has_tls:
-                words += ["--ca-file", str(self.local / "ca.crt"), "--token-file", str(self.local / "token")]
+                words += ["--ca-file", str(self.local / "ca.crt"), "--token-file", str(self.token_files[sender])]
         line = [os.environ["HCUBE_BIN"], "-o", "json", *words]
         result = subprocess.run(line, env=environment, input=stdin, capture_output=True, text=True, timeout=300, check=False)
         detail = f"`hcube {' '.join(words)}` exited with {result.returncode}: {result.stderr.strip()}"

@@ -33,9 +33,10 @@ LEFT_OUT = {
         "health ready openApi describeCluster assessHealth listDisks measureLoad "
         "planCluster listConnections describeSettings DescribeCluster",
     "reports bytes, which depend on the storage format": "measureTopic DescribeLogDirs",
-    "the model has one user, who logs in only with --tls": "checkAccess exchangeToken SaslHandshake SaslAuthenticate",
-    "has a constant response":
-        "DescribeAcls CreateAcls DeleteAcls ListPartitionReassignments DescribeClientQuotas DescribeUserScramCredentials",
+    "only with --tls or --tenants": "checkAccess exchangeToken SaslHandshake SaslAuthenticate",
+    "has a constant response": "ListPartitionReassignments DescribeClientQuotas AlterClientQuotas",
+    "users have no HTTP, which the views need; tests/kafka/acls.py compares their rights with Kafka":
+        "listUsers DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials",
     "a transport of the Rust client, which `hcube verify` checks": "publishStream",
     "reports ranges of offsets and timers; the model compares the number in flight": "listDeliveries",
     "the model compares the effects of settings, and changes them incrementally": "DescribeConfigs AlterConfigs",

@@ -52,8 +52,8 @@ class Context:
         require(self.uses[kind] < count)
         self.uses[kind] += 1
 
-    def command(self, *arguments: object, stdin: str = "", accepted: int = 0) -> list[Any]:
-        return self.cluster.command(*arguments, port=random.choice(self.cluster.ports), stdin=stdin, accepted=accepted)
+    def command(self, *arguments: object, stdin: str = "", accepted: int = 0, sender: str = "") -> list[Any]:
+        return self.cluster.command(*arguments, port=random.choice(self.cluster.ports), stdin=stdin, accepted=accepted, sender=sender)
 
     def eventually(self, attempt: Callable[[], Result], delay: float = 0) -> Result:
         """Repeats a read until it agrees with the model. `delay` is the time in seconds that the hypercube's own timers need."""

@@ -45,8 +45,8 @@ def connect(cluster: Cluster, port: int) -> HTTPConnection:
     return HTTPConnection("127.0.0.1", port, timeout=60)
 
 
-def authorization(cluster: Cluster) -> dict[str, str]:
-    return {"authorization": f"Bearer {cluster.token}"} if cluster.token else {}
+def authorization(cluster: Cluster, sender: str = "") -> dict[str, str]:
+    return {"authorization": f"Bearer {cluster.token(sender)}"} if cluster.has_tls else {}
 
 
 @cache

@@ -74,7 +74,7 @@ class Kafka:
                 "ssl.ca.location": str(cluster.local / "ca.crt"),
                 "sasl.mechanism": "PLAIN",
                 "sasl.username": "model",
-                "sasl.password": cluster.token,
+                "sasl.password": cluster.token(),
             }
 
     def admin(self, method: str, request: object) -> list[Any]:

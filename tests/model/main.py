@@ -16,6 +16,7 @@ from pathlib import Path
 
 import completeness
 import group_operations  # noqa: F401 (registers operations)
+import tenant_operations
 import transfer_operations  # noqa: F401 (registers operations)
 from cluster import Cluster
 from runner import Run, Runner
@@ -54,10 +55,12 @@ def parse_options() -> argparse.Namespace:
     add("--patience", type=float, default=30, metavar="SECONDS", help="how long a view may differ (%(default)s)")
     add("--shrink", type=float, default=300, metavar="SECONDS", help="time to shrink each kind of failure (%(default)s)")
     add("--tls", action="store_true", help="use TLS and the administration token")
+    add("--tenants", action="store_true", help="use TLS and the tokens of two tenants and an observer")
     add("--base-port", type=int, default=31050, help="as for `hcube local up` (%(default)s)")
     options = parser.parse_args()
     if not (options.seeds or options.minutes or options.replay or options.completeness):
         parser.error("give --seeds, --minutes, --replay or --completeness")
+    options.without += [] if options.tenants else tenant_operations.NAMES
     return options
 
 
@@ -118,7 +121,7 @@ def main() -> None:
         sys.exit("\n".join(violations))
     if not (options.seeds or options.minutes or options.replay):
         return
-    cluster = Cluster(Path(tempfile.mkdtemp(prefix="hcube-model-")), options.base_port, options.tls)
+    cluster = Cluster(Path(tempfile.mkdtemp(prefix="hcube-model-")), options.base_port, options.tls, options.tenants)
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGALRM:
         signal.signal(number, lambda number, _: abort(cluster, number))
     try:

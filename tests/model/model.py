@@ -59,6 +59,8 @@ class Topic:
     compacted: list[Message] = field(default_factory=list)
     has_holes: bool = False
     has_deletions: bool = False
+    # In how many partitions the second tenant has committed the offset 0. With 0, it has no groups here.
+    shared_partitions: int = 0
 
     def append(self, message: Message) -> None:
         self.messages.append(message)
@@ -145,7 +147,7 @@ class Topic:
 
     def copy(self) -> "Topic":
         """The committed messages, numbered from 0. Each group continues with its oldest unfinished message."""
-        copy = Topic(self.partitions, self.is_compacted, groups={name: Group() for name in self.groups})
+        copy = Topic(self.partitions, self.is_compacted, shared_partitions=self.shared_partitions, groups={name: Group() for name in self.groups})
         for partition in range(self.partitions):
             finished = set(self.groups)
             for offset, message in enumerate(m for m in self.stored(partition) if m.state == "committed"):

@@ -31,7 +31,7 @@ def copy(c: Context, topics: str) -> None:
     require(source.ends)
     if topics[1] in c.model.topics:
         delete(c, topics[1], "http")
-    c.command("topic", "copy", name, c.name(topics[1]))
+    c.command("topic", "copy", name, c.name(topics[1]), sender="administrator")
     c.model.topics[topics[1]] = source.copy()
     c.await_topic(topics[1])
 
@@ -66,7 +66,7 @@ def backup(c: Context, committing: str) -> None:
     directory = c.directory / str(c.model.tick())
     contents = [c.model.backup()]
     with ThreadPoolExecutor() as pool:
-        command = pool.submit(c.command, "backup", directory, "--topics", c.name("*"))
+        command = pool.submit(c.command, "backup", directory, "--topics", c.name("*"), sender="observer")
         if transaction:
             time.sleep(random.uniform(0, 0.1))
             end(c, committing, "commit")
@@ -85,7 +85,7 @@ def restore(c: Context) -> None:
     c.backup = None
     for short in contents[0].keys() & c.model.topics.keys():
         delete(c, short, "http")
-    c.command("restore", directory)
+    c.command("restore", directory, sender="administrator")
 
     def restored() -> dict[str, Topic]:
         # Kafka's clients read at the leaders. Another replica could still lack the last transaction.

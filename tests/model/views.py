@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
-from cluster import EXIT_NOT_FOUND
+from cluster import EXIT_NOT_FOUND, FIRST
 from confluent_kafka import ConsumerGroupTopicPartitions
 from context import Context
-from http_driver import record_of
+from http_driver import authorization, record_of
 from kafka_driver import checked
 from model import Topic, records, values
 from outcomes import Mismatch, Unavailable, expect
@@ -141,13 +141,31 @@ def kafka_commits(c: Context, name: str, topic: Topic) -> None:
     expect("messages after the fetched offsets", remaining(topic, found), remaining(topic, topic.positions()))
 
 
+def owners(c: Context, name: str, topic: Topic) -> None:
+    """The second tenant sees only its own groups, which have read nothing. The observer sees those of both."""
+    if not c.cluster.has_tenants:
+        return
+
+    def lags(sender: str) -> dict[str, int]:
+        headers = authorization(c.cluster, sender)
+        lists = c.http.call("listGroups", name, headers=headers), c.http.call("listKafkaGroups", query={"topic": name}, headers=headers)
+        return {it["group"].replace(c.prefix, ""): it["lag"] for listed in lists for it in listed["groups"]}
+
+    second = {"ordered": topic.lag("unused"), "k": sum(len(topic.stored(it)) for it in range(topic.shared_partitions))}
+    second = second if topic.shared_partitions else {}
+    expect("groups of the second tenant", lags("second"), second)
+    first = {group: topic.lag(group) for group in topic.groups} | topic.kafka_lags()
+    both = {scope + group: lag for scope, own in [(FIRST, first), ("TOKEN6.second..", second)] for group, lag in own.items()}
+    expect("observed groups", lags("observer"), both)
+
+
 def metrics(c: Context, name: str, topic: Topic) -> None:
     if not topic.groups and not topic.commits:
         return
     sums: Counter[tuple[str, str]] = Counter()
     for port in c.cluster.ports:
         for metric, group, value in re.findall(rf'\nhcube_(\w+){{topic="{name}",group="(.*?)"}} (\S+)', c.http.call("metrics", port=port)):
-            sums[metric, group.removeprefix(c.prefix)] += int(float(value))
+            sums[metric, group.removeprefix(FIRST).removeprefix(c.prefix)] += int(float(value))
     for group, state in topic.groups.items():
         expect("metric of lag", sums["group_lag_messages", group], estimate(topic, topic.lag(group), topic.lag(group)))
         expect("metric of expired", sums["group_expired_messages", group], estimate(topic, state.expired_min, state.expired_max))
@@ -174,6 +192,7 @@ VIEWS = {
     "groups": View(groups),
     "commits": View(commits),
     "kafka-lag": View(kafka_lag),
+    "owners": View(owners),
     "kafka-reads": View(kafka_reads, ON_REQUEST),
     "kafka-commits": View(kafka_commits, ON_REQUEST),
     "command-reads": View(command_reads, ON_REQUEST),

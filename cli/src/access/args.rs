@@ -1,8 +1,11 @@
-//! Arguments of `hcube token`, `auth`, `block` and `unblock`.
+//! Arguments of `hcube token`, `user`, `auth`, `block` and `unblock`.
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use hcube_api::accounts::RESOURCES;
 use hcube_cli_common::units::{Bound, parse_duration};
-use hcube_core::access::{Grantee, Identity, TopicPattern, Verb};
+use hcube_core::access::{Action, Grantee, InvalidUser, Principal, Right, TopicPattern, UserName};
 use hcube_core::topic::Name;
 
 use crate::args::list::{item, verb};
@@ -17,13 +20,31 @@ pub enum TokenCommand {
         name: Name,
         /// What the holder may do, separated by commas
         #[arg(long = "can", value_name = "VERBS", value_delimiter = ',', required = true, value_parser = verb())]
-        verbs: Vec<Verb>,
+        verbs: Vec<Right>,
         /// Topics, separated by commas; a name that ends with '*' is a prefix
         #[arg(long, value_name = "TOPICS", value_delimiter = ',', required = true, value_parser = item::<TopicPattern>)]
         topics: Vec<TopicPattern>,
         /// Time until the token expires, such as 12h or 30d, or never
         #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_expiry)]
         expires: Bound,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Print a new secret with the same rights and consumer groups; the previous one works until it expires or is retired
+    #[command(alias = "rotate")]
+    Renew {
+        /// Name of the token
+        name: Name,
+        /// Time until the new secret expires, such as 12h or 30d, or never
+        #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_expiry)]
+        expires: Bound,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// End the previous secrets of a renewed token; connections that use them are refused at once
+    Retire {
+        /// Name of the token
+        name: Name,
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -42,19 +63,58 @@ pub enum TokenCommand {
     },
 }
 
+/// Arguments of `hcube user`. All of them need the administration port.
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512; give it rights with kafka-acls
+    #[command(alias = "add")]
+    Create {
+        /// The name with which it logs in; ACLs call it User:NAME
+        #[arg(value_parser = parse_user)]
+        name: UserName,
+        /// File with the password, or - for stdin; a line end after it is ignored
+        #[arg(long, value_name = "FILE")]
+        password_file: PathBuf,
+        /// Change the password if the user exists; its connections stay open
+        #[arg(long)]
+        replace: bool,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// List all users with their ACLs
+    #[command(visible_alias = "ls")]
+    List {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Delete the password of a user, and end its connections; its ACLs stay
+    #[command(aliases = ["rm", "remove"])]
+    Delete {
+        /// Name of the user
+        #[arg(value_parser = parse_user)]
+        name: UserName,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+}
+
 /// Arguments of `hcube auth`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Check a right: prints yes (exit code 0) or no (exit code 1), and the rule that decides
     CanI {
-        /// What to do with the topic
-        #[arg(value_parser = verb())]
-        verb: Verb,
-        /// Name of the topic, which need not exist
-        topic: Name,
-        /// Check the rights of NAMESPACE/SERVICEACCOUNT, token:NAME or ISSUER#SUBJECT instead of your own
+        /// A right, or an operation of Kafka
+        #[arg(value_parser = Action::WORDS.map(|(word, _)| word), ignore_case = true)]
+        verb: String,
+        /// Name of the topic or other resource, which need not exist
+        #[arg(required_unless_present = "resource")]
+        name: Option<String>,
+        /// The type of the resource
+        #[arg(long, value_name = "TYPE", value_parser = RESOURCES, default_value = "topic")]
+        resource: String,
+        /// Check the rights of NAMESPACE/SERVICEACCOUNT, token:NAME, User:NAME or ISSUER#SUBJECT instead of your own
         #[arg(long = "as", value_name = "IDENTITY")]
-        identity: Option<Identity>,
+        identity: Option<Principal>,
     },
     /// List admitted namespaces, grants, tokens and blocks; needs the administration port
     Rules {
@@ -66,8 +126,9 @@ pub enum AuthCommand {
 /// Arguments of `hcube block` and `hcube unblock`.
 #[derive(Debug, Clone, Args)]
 pub struct BlockArgs {
-    /// NAMESPACE/SERVICEACCOUNT, NAMESPACE/*, token:NAME, ISSUER#SUBJECT or ISSUER#PREFIX*
-    pub identity: Grantee,
+    /// NAMESPACE/SERVICEACCOUNT, NAMESPACE/*, token:NAME, User:NAME, ISSUER#SUBJECT or ISSUER#PREFIX*
+    #[arg(value_parser = parse_blocked)]
+    pub identity: String,
     #[command(flatten)]
     pub admin: AdminArgs,
 }
@@ -79,5 +140,16 @@ fn parse_expiry(text: &str) -> Result<Bound, String> {
     match u64::try_from(parse_duration(text)?.as_millis()) {
         Ok(ms @ 1..) => Ok(Bound::Some(ms)),
         _ => Err("must be greater than 0, or never".into()),
+    }
+}
+
+fn parse_user(text: &str) -> Result<UserName, InvalidUser> {
+    text.parse().or_else(|_| UserName::new(text))
+}
+
+fn parse_blocked(text: &str) -> Result<String, String> {
+    match (text.parse::<UserName>(), text.parse::<Grantee>()) {
+        (Err(user), Err(other)) => Err(format!("{other}; {user}")),
+        _ => Ok(text.to_owned()),
     }
 }

@@ -90,8 +90,8 @@ const TIPS: &[(&str, &str, &str)] = &[
     ("*", "restore import load", "use `hcube restore DIRECTORY`"),
     (
         "hcube",
-        "user users acl acls security whoami",
-        "see `hcube token` for clients, and `hcube auth` for rights",
+        "users acl acls security whoami",
+        "see `hcube token` and `hcube user` for clients, and `hcube auth` for rights",
     ),
     (
         "hcube",

@@ -12,6 +12,7 @@ use crate::k8s;
 use crate::k8s::PortForward;
 use crate::k8s::args::KubeArgs;
 
+mod access;
 mod compaction;
 mod endpoints;
 mod groups;
@@ -116,6 +117,7 @@ async fn check(connection: &Connection, findings: &mut Vec<Finding>) -> anyhow::
         findings.extend(topics::check(&client).await);
         findings.extend(transactions::check(&client).await);
         findings.extend(load::check(&client).await);
+        findings.extend(access::check(&client).await);
     }
     Ok(())
 }

@@ -2,9 +2,9 @@
 
 use clap::parser::ValueSource;
 use clap::{Args, Subcommand};
-use hcube_core::access::{Grantee, Identity, TopicPattern, Verb};
+use hcube_core::access::{Grantee, Identity, Right, TopicPattern};
 
-use crate::args::list::item;
+use crate::args::list::{item, verb};
 
 /// Selects a hypercube on Kubernetes.
 #[derive(Debug, Clone, Default, Args)]
@@ -92,8 +92,8 @@ pub enum GrantCommand {
         #[arg(long, required = true, value_name = "WHO", value_delimiter = ',', value_parser = parse_grantee)]
         to: Vec<Grantee>,
         /// What is allowed: publish, subscribe, create, delete, separated by commas
-        #[arg(long, required = true, value_name = "VERB", value_delimiter = ',', value_parser = item::<Verb>)]
-        can: Vec<Verb>,
+        #[arg(long, required = true, value_name = "VERB", value_delimiter = ',', value_parser = verb())]
+        can: Vec<Right>,
         /// Topics, separated by commas; a `*` at the end stands for any text
         #[arg(long, required = true, value_name = "TOPIC", value_delimiter = ',', value_parser = item::<TopicPattern>)]
         topics: Vec<TopicPattern>,

@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::task::yield_now;
 
+use super::owners::OwnNames;
 use super::transfer::groups::{report_dead, some_names};
 use super::transfer::snapshot::Overtaken;
 use super::transfer::source::{SourceTopic, is_deleted};
@@ -45,7 +46,7 @@ pub async fn run(args: BackupArgs, connection: &Connection, output: &Output) -> 
 }
 
 async fn attempt(args: BackupArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
-    let BackupArgs { directory, topics } = args;
+    let BackupArgs { directory, topics, own_groups } = args;
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let names = pull::topics(&topics, &connection.client()?).await?;
     if names.is_empty() {
@@ -53,6 +54,15 @@ async fn attempt(args: BackupArgs, connection: &Connection, output: &Output) -> 
     }
     let client = connection.patient_client()?;
     let mut snapshots = SourceTopic::take_all(&client, &names, |name| is_named(name, &topics)).await?;
+    let own = OwnNames::read(&client).await?;
+    let lacking = snapshots.iter().filter(|snapshot| snapshot.lacks_groups(&own));
+    let lacking: Vec<Name> = lacking.map(|snapshot| snapshot.details.topic.name.clone()).collect();
+    anyhow::ensure!(
+        lacking.is_empty() || own_groups,
+        "nothing was saved: this token cannot see the consumer groups that other owners have in {}; use one that may subscribe \
+         and observe, or add --own-groups",
+        some_names(&Vec::from_iter(lacking.iter().map(Name::as_str)))
+    );
     snapshots.sort_by_key(|snapshot| !snapshot.is_urgent());
     let is_exact = snapshots.iter().all(|snapshot| snapshot.is_exact);
     let mut backup = Backup { client, topics, is_exact, files: BackupWriter::create(&directory)?, output };
@@ -63,7 +73,7 @@ async fn attempt(args: BackupArgs, connection: &Connection, output: &Output) -> 
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     bar.finish_and_clear();
-    let manifest = written.map(|topics| Manifest::new(time, topics));
+    let manifest = written.map(|topics| Manifest::new(time, topics).with_owners(&own, lacking));
     let finished = manifest.and_then(|manifest| backup.files.finish(&manifest).map(|()| manifest));
     let manifest = match finished {
         Ok(manifest) => manifest,
@@ -95,6 +105,9 @@ fn remove(directory: &Path, error: anyhow::Error) -> anyhow::Error {
 
 fn report(manifest: &Manifest, directory: &Path, output: &Output) -> anyhow::Result<()> {
     report_losses(manifest, output);
+    if let Some(missing) = missing_groups(manifest) {
+        output.info(format_args!("not kept: {missing}"));
+    }
     let (topics, messages) = (manifest.topics.len(), manifest.messages);
     output.info(format_args!("{} saved in {}", content_text(manifest), directory.display()));
     if output.is_json() {
@@ -102,6 +115,11 @@ fn report(manifest: &Manifest, directory: &Path, output: &Output) -> anyhow::Res
     } else {
         Ok(())
     }
+}
+
+fn missing_groups(manifest: &Manifest) -> Option<String> {
+    let topics: Vec<_> = manifest.lacks_groups.iter().map(Name::as_str).collect();
+    (!topics.is_empty()).then(|| format!("the consumer groups of other owners in {}", some_names(&topics)))
 }
 
 /// Names what a restore cannot bring back.
@@ -128,7 +146,7 @@ fn report_losses(Manifest { topics, messages, .. }: &Manifest, output: &Output) 
              and other clients go by that of the restore",
         );
     }
-    output.info("not kept: tokens, rights, registered publishers and the settings of the hypercube");
+    output.info("not kept: tokens, users, rights, registered publishers and the settings of the hypercube");
 }
 
 /// Counts the messages, topics and groups.

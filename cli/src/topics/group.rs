@@ -7,11 +7,13 @@ use hcube_client::Client;
 use hcube_core::consumer_group::GroupOrder;
 use hcube_core::topic::alias_of;
 
+use super::owners::OwnNames;
 use super::topic::age_text;
 pub use crate::rough_time::about;
 use crate::topics::group::args::{GroupCommand, GroupName, LagArgs, SoughtGroup};
 
 pub mod args;
+mod copy;
 pub mod kafka;
 mod search;
 
@@ -21,23 +23,45 @@ use search::AllGroups;
 /// Maximum length of a dead message's value in the table.
 const VALUE_CHARS: usize = 40;
 
-/// Runs the command.
-pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> anyhow::Result<()> {
+/// Replaces the name of the group by the one that this client has for the group of `--owner`.
+async fn apply_owner(command: &mut GroupCommand, client: &Client) -> anyhow::Result<()> {
+    use GroupCommand as C;
     match command {
+        C::Show { group, .. } | C::Reset { group, .. } | C::Delete { group, .. } | C::Dead { group } => {
+            if let Some(owner) = &group.owner {
+                group.group = OwnNames::read(client).await?.of_owner(owner, &group.group)?;
+            }
+        }
+        C::Create { group, .. } | C::Retry { group, .. } | C::Discard { group, .. } => {
+            if let Some(owner) = &group.owner {
+                group.group = OwnNames::read(client).await?.of_owner(owner, group.group.as_str())?.parse()?;
+            }
+        }
+        C::List { .. } | C::Lag(_) | C::Copy { .. } => {}
+    }
+    Ok(())
+}
+
+/// Runs the command.
+pub async fn run(mut command: GroupCommand, client: &Client, output: &Output) -> anyhow::Result<()> {
+    apply_owner(&mut command, client).await?;
+    match command {
+        GroupCommand::Copy { group, to_owner } => copy::run(&group, &to_owner, client, output).await,
         GroupCommand::List { topic } | GroupCommand::Lag(LagArgs { topic, group: None }) => {
             let found = search::list(client, topic.as_ref()).await?;
-            output.document(&found, list)?;
+            let names = OwnNames::for_list(client, found.names()).await?;
+            output.document(&found, |found| list(found, &names))?;
             found.check_complete()
         }
         GroupCommand::Lag(LagArgs { topic, group: Some(group) }) => {
             let topic = search::topic_of(client, topic, &group).await?;
             AnyGroup::new(client, &topic, &group, false).show(output).await
         }
-        GroupCommand::Show { group: SoughtGroup { topic, group }, kafka } => {
+        GroupCommand::Show { group: SoughtGroup { topic, group, .. }, kafka } => {
             let topic = search::topic_of(client, topic, &group).await?;
             AnyGroup::new(client, &topic, &group, kafka).show(output).await
         }
-        GroupCommand::Create { group: GroupName { topic, group }, settings } => {
+        GroupCommand::Create { group: GroupName { topic, group, .. }, settings } => {
             let from = match &settings.from {
                 Some(from) => Some(from.to_start(client, &topic, None).await?),
                 None => None,
@@ -49,18 +73,18 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             ));
             show(&created.group, output)
         }
-        GroupCommand::Reset { group: SoughtGroup { topic, group }, kafka, to, partition } => {
+        GroupCommand::Reset { group: SoughtGroup { topic, group, .. }, kafka, to, partition } => {
             let topic = search::topic_to_change(client, topic, &group, output).await?;
             let reset = ResetGroup { to: to.to_start(client, &topic, partition).await?, partition };
             AnyGroup::new(client, &topic, &group, kafka).reset(&reset, output).await
         }
-        GroupCommand::Delete { group: SoughtGroup { topic, group }, kafka } => {
+        GroupCommand::Delete { group: SoughtGroup { topic, group, .. }, kafka } => {
             let topic = search::topic_to_change(client, topic, &group, output).await?;
             AnyGroup::new(client, &topic, &group, kafka).delete().await?;
             output.info(format_args!("{group} deleted"));
             if output.is_json() { output.json(&serde_json::json!({ "deleted": group })) } else { Ok(()) }
         }
-        GroupCommand::Dead { group: SoughtGroup { topic, group } } => {
+        GroupCommand::Dead { group: SoughtGroup { topic, group, .. } } => {
             let topic = search::topic_of(client, topic, &group).await?;
             let group = alias_of(&group);
             let dead = client.dead_messages(&topic, &group).await;
@@ -71,11 +95,11 @@ pub async fn run(command: GroupCommand, client: &Client, output: &Output) -> any
             }
             output.document(&dead, list_dead)
         }
-        GroupCommand::Retry { group: GroupName { topic, group }, selection } => {
+        GroupCommand::Retry { group: GroupName { topic, group, .. }, selection } => {
             let retried = client.retry_dead(&topic, &group, &selection.to_request()).await;
             show(&own_only(client, (&topic, &group), retried).await?, output)
         }
-        GroupCommand::Discard { group: GroupName { topic, group }, selection } => {
+        GroupCommand::Discard { group: GroupName { topic, group, .. }, selection } => {
             let discarded = client.discard_dead(&topic, &group, &selection.to_request()).await;
             show(&own_only(client, (&topic, &group), discarded).await?, output)
         }
@@ -102,15 +126,29 @@ pub fn settings_text(group: &GroupDescription) -> String {
     format!("{group} of {topic}: {order}; leases of {lease}; {attempts} attempts{backoff}")
 }
 
-fn list(list: &AllGroups) -> Table {
+fn list(list: &AllGroups, names: &OwnNames) -> Table {
     let mut table =
         Table::new(["topic", "group", "lag", "behind", "in flight", "retrying", "dead", "expired", "kind"]);
-    for group in &list.groups {
+    let own = list.groups.iter().map(|group| {
         let [lag, behind, in_flight, retrying, dead, expired] = cells(&group.lag);
-        let (topic, name) = (group.topic.to_string(), group.group.to_string());
-        table.row([topic, name, lag, behind, in_flight, retrying, dead, expired, "hcube".to_owned()]);
+        [
+            group.topic.to_string(),
+            String::new(),
+            lag,
+            behind,
+            in_flight,
+            retrying,
+            dead,
+            expired,
+            "hcube".to_owned(),
+        ]
+    });
+    let (names, owners) = names.columns(list.names());
+    for (mut row, name) in own.chain(list.kafka_groups.iter().map(kafka::row)).zip(names) {
+        row[1] = name;
+        table.row(row);
     }
-    list.kafka_groups.iter().for_each(|group| table.row(kafka::row(group)));
+    table.optional_column("owner", owners);
     table
 }
 
@@ -196,7 +234,8 @@ pub mod tests {
         let behind = GroupLag { lag: 1_200, lag_seconds: 90, in_flight: 7, ..GroupLag::default() };
         let groups = vec![group(behind), group(GroupLag::default())];
         let kafka_groups = vec![kafka::tests::group(7, 90, 2)];
-        let text = list(&AllGroups { groups, kafka_groups, silent: Vec::new() }).render(false);
+        let text =
+            list(&AllGroups { groups, kafka_groups, silent: Vec::new() }, &OwnNames::default()).render(false);
         let rows: Vec<Vec<&str>> =
             text.lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[0], ["orders", "billing", "1,200", "90s", "7", "0", "0", "0", "hcube"]);

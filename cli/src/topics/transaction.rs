@@ -11,6 +11,7 @@ use hcube_cli_common::output::{Output, Table, counted, grouped, message_count, o
 use hcube_client::{Client, Error, Name};
 use tokio::time::timeout;
 
+use super::owners::OwnNames;
 use super::transfer::groups::some_names;
 use crate::args::TransactionSubcommand;
 use crate::rough_time::about;
@@ -21,20 +22,24 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the command.
 pub async fn run(command: TransactionSubcommand, client: &Client, output: &Output) -> anyhow::Result<()> {
-    if let TransactionSubcommand::Abort { id } = command {
+    if let TransactionSubcommand::Abort { mut id, owner } = command {
+        if let Some(owner) = owner {
+            id = OwnNames::read(client).await?.of_owner(&owner, &id)?;
+        }
         return abort(&id, client, output).await;
     }
     let list = list(client).await?;
     if !list.silent_slots.is_empty() {
         output.info(format_args!("{}; check `hcube cluster status`", silence_text(&list)));
     }
-    output.document(&list, table)
+    let names = OwnNames::for_list(client, list.transactions.iter().map(|one| &*one.id)).await?;
+    output.document(&list, |list| table(list, &names))
 }
 
 async fn abort(id: &str, client: &Client, output: &Output) -> anyhow::Result<()> {
     if !client.abort_transaction(id).await? {
         return Err(ExitError::not_found(format!(
-            "{} has no open transaction; see `hcube transaction list`",
+            "{} has no open transaction; see `hcube transaction list`, and add --owner if it names one",
             one_line(id)
         ))
         .into());
@@ -105,16 +110,18 @@ pub fn phase_text(phase: TransactionPhase) -> &'static str {
     }
 }
 
-fn table(list: &TransactionList) -> Table {
+fn table(list: &TransactionList, names: &OwnNames) -> Table {
     let mut table = Table::new(["transactional id", "state", "age", "timeout", "topics"]);
-    for transaction in &list.transactions {
+    let (ids, owners) = names.columns(list.transactions.iter().map(|one| &*one.id));
+    for (transaction, id) in list.transactions.iter().zip(ids) {
         table.row([
-            one_line(&transaction.id).into_owned(),
+            id,
             phase_text(transaction.phase).to_owned(),
             about(transaction.age_ms / 1000),
             about(u64::from(transaction.timeout_ms) / 1000),
             topics_text(transaction),
         ]);
     }
+    table.optional_column("owner", owners);
     table
 }

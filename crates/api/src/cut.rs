@@ -38,6 +38,9 @@ pub struct TopicCut {
     pub partitions: Vec<PartitionCut>,
     /// The groups of Kafka clients that the client can see.
     pub kafka_groups: Vec<KafkaGroupCommits>,
+    /// The number of consumer groups of both kinds that the client cannot see, because it may not observe the topic.
+    #[serde(default)]
+    pub hidden_groups: u64,
 }
 
 /// A partition in a cut.

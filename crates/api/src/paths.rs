@@ -107,6 +107,16 @@ pub const ACCESS: &str = "/v1/access";
 pub const OAUTH_TOKEN: &str = "/v1/oauth/token";
 /// Administration port: one static token.
 pub const TOKEN: &str = "/v1/access/tokens/{token}";
+/// Administration port: gives a static token a new secret.
+pub const RENEW_TOKEN: &str = "/v1/access/tokens/{token}/renew";
+/// Administration port: ends the previous secrets of a static token.
+pub const RETIRE_SECRETS: &str = "/v1/access/tokens/{token}/retire";
+/// Administration port: sets or deletes the password of a user.
+pub const PASSWORD: &str = "/v1/access/password";
+/// Both ports: Kafka's users and their ACLs.
+pub const USERS: &str = "/v1/access/users";
+/// The sender of the request, and when tokens expire.
+pub const ACCESS_STATUS: &str = "/v1/access/status";
 /// Administration port: blocks an identity.
 pub const BLOCK: &str = "/v1/access/block";
 /// Administration port: removes a block.

@@ -1,6 +1,9 @@
 //! Client of the administration port.
 
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
+use hcube_api::accounts::{
+    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, UserList,
+};
 use hcube_api::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, DiscardDirectory, MemberStatus, Members, PatchCluster,
     PeerIdentity, PodDiagnosis, ReadReplicas, Recovered, Removed, ScrubStatus, SetReadReplicas, SkipLost,
@@ -240,6 +243,74 @@ impl Admin {
     /// `not-ready`; see [`Error`].
     pub async fn access_rules(&self) -> Result<AccessRules, Error> {
         self.client.execute(&ApiRequest::get(paths::ACCESS)).await?.json()
+    }
+
+    /// Like [`Self::access_rules`], with observers, secrets and blocked users.
+    ///
+    /// # Errors
+    /// `not-ready`; see [`Error`].
+    pub async fn access_details(&self) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::get(paths::ACCESS)).await?.json()
+    }
+
+    /// Like [`Self::set_access_policy`], with the right to observe.
+    ///
+    /// # Errors
+    /// `limit-reached`; `invalid-argument` if that right is used below feature level 4; see [`Error`].
+    pub async fn define_policy(&self, policy: &PolicyDefinition) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::PUT, paths::ACCESS).json(policy)).await?.json()
+    }
+
+    /// Like [`Self::put_token`], with the right to observe.
+    ///
+    /// # Errors
+    /// Those of [`Self::define_policy`].
+    pub async fn define_token(&self, name: &Name, token: &TokenDefinition) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::PUT, paths::token(name)).json(token)).await?.json()
+    }
+
+    /// Gives a static token a new secret. The previous ones work until they expire or are retired.
+    ///
+    /// # Errors
+    /// `not-found` without such a token; `invalid-argument` below feature level 4; see [`Error`].
+    pub async fn renew_token(&self, name: &Name, secret: &RenewToken) -> Result<AccessDetails, Error> {
+        self.client
+            .execute(&ApiRequest::new(Method::POST, paths::token(name) + "/renew").json(secret))
+            .await?
+            .json()
+    }
+
+    /// Ends all secrets of a static token except for the newest.
+    ///
+    /// # Errors
+    /// Those of [`Self::renew_token`].
+    pub async fn retire_secrets(&self, name: &Name) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::POST, paths::token(name) + "/retire")).await?.json()
+    }
+
+    /// Returns Kafka's users and their ACLs.
+    ///
+    /// # Errors
+    /// `not-found` from older versions; see [`Error`].
+    pub async fn users(&self) -> Result<UserList, Error> {
+        self.client.execute(&ApiRequest::get(paths::USERS)).await?.json()
+    }
+
+    /// Creates, changes or deletes a user.
+    ///
+    /// # Errors
+    /// `limit-reached`; `invalid-argument`, also below feature level 4; see [`Error`].
+    pub async fn set_password(&self, change: &SetPassword) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::POST, paths::PASSWORD).json(change)).await?.json()
+    }
+
+    /// Like [`Self::block`] and [`Self::unblock`], also for users.
+    ///
+    /// # Errors
+    /// `limit-reached` if there are too many blocks; see [`Error`].
+    pub async fn set_blocked(&self, target: &BlockTarget, is_blocked: bool) -> Result<AccessDetails, Error> {
+        let path = if is_blocked { paths::BLOCK } else { paths::UNBLOCK };
+        self.client.execute(&ApiRequest::new(Method::POST, path).json(target)).await?.json()
     }
 
     /// Replaces the admitted namespaces and all grants.

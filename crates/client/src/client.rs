@@ -19,6 +19,7 @@ use crate::liveness::Liveness;
 use crate::request::{ApiRequest, ApiResponse, read_problem};
 use crate::stream::Streams;
 
+mod accounts;
 mod cluster;
 mod forward;
 mod groups;

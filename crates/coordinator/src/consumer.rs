@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hcube_core::access::Identity;
+use hcube_core::access::Principal;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
 use hcube_core::tree::CollectTree as _;
@@ -51,7 +51,7 @@ pub struct ConsumerInfo {
 pub struct Heartbeat {
     pub epoch: i32,
     pub info: ConsumerInfo,
-    pub identity: Option<Identity>,
+    pub identity: Option<Principal>,
     pub names: Option<Vec<String>>,
     pub pattern: Option<String>,
     pub assignor: Option<Assignor>,

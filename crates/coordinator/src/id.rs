@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use hcube_core::access::{ISSUER_HASH_DIGITS, ISSUER_SCOPE, SCOPE_SEPARATOR, TOKEN_SCOPE, check_namespace};
+use hcube_core::access::{ISSUER_SCOPE, SCOPE_SEPARATOR, split_scope};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, alias_of, slot_of};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct GroupId {
 impl GroupId {
     /// The inverse of `to_string`.
     pub fn parse(text: &str) -> Self {
-        let (scope, name) = split_scope(text).filter(|(_, name)| !name.is_empty()).unwrap_or(("", text));
+        let (scope, name) = split_scope(text);
         Self { scope: scope.to_owned(), name: name.to_owned() }
     }
 
@@ -38,19 +38,6 @@ impl fmt::Display for GroupId {
         let separator = if self.scope.is_empty() { "" } else { SCOPE_SEPARATOR };
         write!(out, "{}{separator}{}", self.scope, self.name)
     }
-}
-
-fn split_scope(text: &str) -> Option<(&str, &str)> {
-    let length = if let Some(rest) = text.strip_prefix(TOKEN_SCOPE) {
-        let (digits, _) = rest.split_once('.')?;
-        TOKEN_SCOPE.len() + digits.len() + 1 + usize::from(digits.parse::<u8>().ok()?)
-    } else if text.starts_with(ISSUER_SCOPE) {
-        ISSUER_SCOPE.len() + ISSUER_HASH_DIGITS
-    } else {
-        text.find(SCOPE_SEPARATOR).filter(|end| check_namespace(&text[..*end]).is_ok())?
-    };
-    let (scope, rest) = text.split_at_checked(length)?;
-    Some((scope, rest.strip_prefix(SCOPE_SEPARATOR)?))
 }
 
 #[cfg(test)]

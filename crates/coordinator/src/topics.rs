@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_core::access::{Identity, Verb};
+use hcube_core::access::{Action, Principal, Resource};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::KAFKA_GROUPS;
@@ -21,7 +21,7 @@ const PATTERN_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct GroupCaller {
     /// `None` for a client with all rights.
-    pub identity: Option<Identity>,
+    pub identity: Option<Principal>,
     /// The namespace of the hypercube.
     pub home: String,
     /// The version of the access rules at the first peer.
@@ -37,14 +37,15 @@ pub struct TopicSubscription {
     pub pattern: Option<String>,
     /// Only the topics count that this identity may read.
     #[serde(default)]
-    pub identity: Option<Identity>,
+    pub identity: Option<Principal>,
 }
 
 impl GroupCaller {
-    fn may_read(&self, meta: &Meta, identity: Option<&Identity>, topic: &Topic) -> bool {
+    fn may_read(&self, meta: &Meta, identity: Option<&Principal>, topic: &Topic) -> bool {
         // The first peer knows whether the token has expired.
-        let decide =
-            |who| meta.access.authorize(&self.home, who, Verb::Subscribe, meta.target_topic(&topic.name), 0);
+        let decide = |who| {
+            meta.authorize(&self.home, who, Action::Assign, Resource::Topic(meta.target_topic(&topic.name)))
+        };
         identity.or(self.identity.as_ref()).is_none_or(|who| decide(who).is_ok())
     }
 
@@ -54,7 +55,9 @@ impl GroupCaller {
         meta: &'m Meta,
         topics: impl IntoIterator<Item = &'m Arc<Topic>>,
     ) -> Result<(), GroupError> {
-        if self.identity.as_ref().is_none_or(|who| meta.access.may_subscribe(&self.home, who))
+        // The first peer has checked the ACLs of the group, and Kafka requires no others.
+        let Some(who @ Principal::Client(_)) = &self.identity else { return Ok(()) };
+        if meta.authorize(&self.home, who, Action::Assign, Resource::Cluster).is_ok()
             && topics.into_iter().all(|topic| self.may_read(meta, None, topic))
         {
             Ok(())

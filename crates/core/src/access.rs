@@ -1,13 +1,22 @@
 //! Who may do what: the replicated access rules, and the function that decides.
 //!
 //! A namespace owns the topics that it creates. Everything else is denied unless a grant allows it.
+//!
+//! [`Meta::authorize`](crate::meta::Meta::authorize) decides for all kinds of clients. [`Access`] and its types are
+//! part of the client's API and cannot grow, so newer rules are in [`Accounts`].
 
+mod accounts;
+mod acl;
+mod action;
 mod authorize;
 mod change;
 mod codec;
+mod decision;
 mod grant;
 mod identity;
+mod principal;
 mod quota;
+mod scope;
 #[cfg(test)]
 mod tests;
 
@@ -15,18 +24,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::topic::Name;
 
+pub use accounts::{
+    AccountChange, Accounts, PasswordChange, ScramCredential, ScramMechanism, ScramUser, TokenSecret,
+};
+pub use acl::{Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet, CLUSTER_NAME};
+pub use action::{Action, NameOwner, Resource, Right};
 pub use authorize::{Allowed, Denied, Rule, TargetTopic};
 pub use change::{AccessChange, AccessTooLarge};
 pub(crate) use codec::read_owner;
+pub(crate) use decision::Authorizer;
+pub use decision::{AccessRefusal, Permit, PermitReason};
 pub use grant::{AdmittedNamespaces, Grant, GrantName, PatternError, StaticToken, TopicPattern, Verb};
 pub use identity::{Grantee, Identity, InvalidIdentity, check_namespace};
+pub use principal::{InvalidUser, Principal, UserName};
 pub use quota::{OwnedTopics, Quota, QuotaReached, Quotas};
+pub use scope::{ScopedNames, join_scope, owner_of_scope, scope_of_owner, split_scope};
 
 /// Clients outside of the hypercube's namespace register names with a scope, which is their namespace or identity:
 /// `shop..billing`.
 pub const SCOPE_SEPARATOR: &str = "..";
 /// The scope of a static token: this prefix, the length of its name, a dot and its name.
 pub const TOKEN_SCOPE: &str = "TOKEN";
+/// The scope of the transactional IDs of a user, formed like [`TOKEN_SCOPE`].
+pub const USER_SCOPE: &str = "USER";
 /// The scope of an identity of another issuer: this prefix and [`ISSUER_HASH_DIGITS`] digits of its hash.
 pub const ISSUER_SCOPE: &str = "ISSUER.";
 /// See [`ISSUER_SCOPE`].

@@ -31,6 +31,8 @@ pub enum Failpoint {
     NoStateLimit,
     /// Snapshots of the metadata omit the access rules.
     NoAccessInSnapshots,
+    /// An ACL that allows an operation overrides one that denies it.
+    AllowanceOverridesDenial,
     /// A consumer receives leased records before the lease is committed.
     LeaseBeforeCommit,
     /// An ordered consumer group accepts acknowledgements under earlier leases.
@@ -153,7 +155,7 @@ pub enum Failpoint {
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 71] = [
+    pub const ALL: [Self; 72] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -166,6 +168,7 @@ impl Failpoint {
         Self::SnapshotBeforeRecords,
         Self::NoStateLimit,
         Self::NoAccessInSnapshots,
+        Self::AllowanceOverridesDenial,
         Self::LeaseBeforeCommit,
         Self::LateAcknowledgement,
         Self::RestartedLeases,

@@ -41,6 +41,8 @@ pub const ZONES: u32 = 3;
 pub const BALANCING: u32 = 3;
 /// Peers pause commits, request both ends of partitions, and read behind open transactions.
 pub const CUTS: u32 = 4;
+/// The metadata has [`Accounts`](crate::access::Accounts), and the senders of requests for groups may be users.
+pub const ACCOUNTS: u32 = 4;
 /// Responses and deletions have counts of messages, without the holes between them.
 pub const MESSAGE_COUNTS: u32 = 4;
 /// A topic records that a key may be in several of its partitions.

@@ -21,6 +21,8 @@ pub const TOPICS_BYTES_MAX: usize = 12 << 20;
 pub const ACCESS_BYTES_MAX: usize = 512 << 10;
 /// Bytes of [`ACCESS_BYTES_MAX`] that only blocks may use, so that an identity can always be blocked.
 pub const BLOCKS_BYTES_RESERVED: usize = 64 << 10;
+/// Bytes of the encoded users and ACLs. Renewals and blocks of users have room beyond it.
+pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// Number of deleted topics whose ids are kept, so that a delayed retry cannot create them again.
 pub const DELETED_TOPICS_MAX: usize = 1000;
 /// Consumer groups of a topic.

@@ -16,7 +16,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Access, OwnedTopics, TargetTopic};
+use crate::access::{
+    Access, AccessRefusal, Accounts, Action, Authorizer, OwnedTopics, Permit, Principal, Resource,
+    TargetTopic,
+};
 use crate::consumer_group::ConsumerGroup;
 use crate::cube::Cube;
 use crate::feature;
@@ -155,6 +158,8 @@ pub struct Meta {
     pub placement: Vec<Placement>,
     /// Who may do what. A change of the rules replaces the `Arc`.
     pub access: Arc<Access>,
+    /// Users, ACLs, observers and renewed tokens.
+    pub accounts: Arc<Accounts>,
     topics: TopicMap<Name>,
     by_id: TopicMap<TopicId>,
     /// Topics without annotations are omitted.
@@ -271,6 +276,7 @@ pub fn genesis(
         metadata,
         placement,
         access: Arc::default(),
+        accounts: Arc::default(),
         topics: TopicMap::new_sync(),
         by_id: TopicMap::new_sync(),
         annotations: SnapshotMap::new_sync(),
@@ -387,7 +393,22 @@ impl Meta {
         self.by_id.get(&id)
     }
 
-    /// The topic with this name, for [`Access::authorize`].
+    /// Decides whether a sender may do something. `home` is the hypercube's own namespace, which is empty outside of
+    /// Kubernetes. Whether the sender's secret is still valid is not checked here.
+    ///
+    /// # Errors
+    /// The missing right, and how to get it.
+    pub fn authorize(
+        &self,
+        home: &str,
+        who: &Principal,
+        action: Action,
+        resource: Resource<'_>,
+    ) -> Result<Permit<'_>, AccessRefusal> {
+        Authorizer { access: &self.access, accounts: &self.accounts, home }.authorize(who, action, resource)
+    }
+
+    /// The topic with this name, for [`Self::authorize`].
     #[must_use]
     pub fn target_topic<'a>(&'a self, name: &'a Name) -> TargetTopic<'a> {
         TargetTopic { name, owner: self.topic(name).map(|topic| topic.owner.as_str()) }

@@ -1,6 +1,6 @@
 //! The resource `HypercubeGrant`: who may use topics of its namespace.
 
-use hcube_core::access::Verb;
+use hcube_core::access::Right;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -74,10 +74,10 @@ pub struct HypercubeGrantSpec {
     /// Names of topics. A name that ends with `*` is a prefix, such as `shop.eu-*`.
     #[schemars(schema_with = "topics_schema")]
     pub topics: Vec<String>,
-    /// What is allowed: publish, subscribe, create and delete. Each of them includes reading the description of a
-    /// topic.
-    #[schemars(length(min = 1, max = 4), extend("x-kubernetes-list-type" = "set"))]
-    pub verbs: Vec<Verb>,
+    /// What is allowed: publish, subscribe, create, delete and observe. Each of them includes reading the description
+    /// of a topic.
+    #[schemars(length(min = 1, max = 5), extend("x-kubernetes-list-type" = "set"))]
+    pub verbs: Vec<Right>,
 }
 
 /// The rule for topic names, with an optional `*` at the end.

@@ -11,7 +11,10 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use access::{AccessSettings, NamespaceQuota, PreviousCa, QuotaSettings, TlsSettings, TokenIssuer};
+pub use access::{
+    AccessSettings, CertificatesListener, KafkaListeners, NamespaceQuota, PlaintextListener, PreviousCa,
+    QuotaSettings, TlsSettings, TokenIssuer,
+};
 pub use pods::{NetworkPolicySettings, PodTemplate, PullSecret, Resources, Scheduling, SpreadPolicy};
 pub use service::{ServiceSettings, ServiceType, ends_in_number, host, host_and_port};
 pub use status::{

@@ -8,6 +8,10 @@ pub const FIELD_MANAGER: &str = "hcube-operator";
 pub const CLIENT_PORT: u16 = 8000;
 /// Port for traffic between peers.
 pub const PEER_PORT: u16 = 8100;
+/// Port for Kafka clients with certificates.
+pub const KAFKA_CERTIFICATES_PORT: u16 = 9093;
+/// Port for Kafka clients without TLS.
+pub const KAFKA_PLAINTEXT_PORT: u16 = 9092;
 /// Port for administration.
 pub const ADMIN_PORT: u16 = 8200;
 

@@ -12,7 +12,9 @@ mod error;
 pub mod link;
 mod pem;
 mod provider;
+pub mod scram;
 pub mod server;
+pub mod users;
 
 pub use anchor::AuthorityKey;
 pub use authority::{Authority, expiry};

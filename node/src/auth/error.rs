@@ -22,7 +22,7 @@ pub enum AuthError {
     UnknownToken,
     /// The token has expired.
     #[error(
-        "the token expired {seconds_ago} s ago; get a new one, and read the token's file again for each connection"
+        "the token expired {seconds_ago} s ago; read the token's file again for each connection, and renew a static one with `hcube token renew`"
     )]
     Expired { seconds_ago: u64 },
     /// The token is not valid yet.

@@ -137,8 +137,18 @@ async fn dispatch(
             service.put_token(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
         }
         OperationId::RemoveToken => service.remove_token(endpoint.names.first().ok_or_else(not_found)?).await,
-        OperationId::Block => service.block(&body().await?.bytes).await,
-        OperationId::Unblock => service.unblock(&body().await?.bytes).await,
+        OperationId::RenewToken => {
+            service.renew_token(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
+        }
+        OperationId::RetireSecrets => {
+            service.retire_secrets(endpoint.names.first().ok_or_else(not_found)?).await
+        }
+        OperationId::ListAccounts => {
+            service.broker.list_users().map(|users| response::json(StatusCode::OK, &users))
+        }
+        OperationId::SetPassword => service.set_password(&body().await?.bytes).await,
+        OperationId::Block => service.set_blocked(&body().await?.bytes, true).await,
+        OperationId::Unblock => service.set_blocked(&body().await?.bytes, false).await,
         _ => Err(not_found()),
     };
     response.map_err(ServeError::from)

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hcube_api::access::{AccessDecision, AccessQuery};
+use hcube_api::accounts::RightQuery;
 use hcube_api::cluster::Health;
 use hcube_api::oauth::{OauthRequest, OauthToken};
 use hcube_api::openapi::{OperationId, Port, document};
@@ -26,6 +26,7 @@ use super::{
 };
 use crate::service::Service;
 use crate::service::access::caller::Caller;
+use crate::service::access::token_use;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::ready::{self, check_member};
 use crate::service::scrape;
@@ -186,6 +187,7 @@ async fn serve_public(service: &Service, operation: OperationId) -> Result<Respo
         OperationId::Metrics => {
             if let Some(handle) = &handle {
                 scrape::update_metrics(service, handle).await;
+                service.node.metrics().tokens.update(&token_use::secrets(&handle.meta(), None));
             }
             let text = service.node.metrics().text();
             Ok(response::with_body(StatusCode::OK, media::PROMETHEUS, text.into_bytes()))
@@ -297,6 +299,8 @@ async fn dispatch(
         }
         OperationId::ListConnections => Ok(peer::connections(&context)),
         OperationId::DescribeSettings => peer::settings(&context),
+        OperationId::DescribeAccess => Ok(peer::access_status(&context)),
+        OperationId::ListUsers => broker.list_users().map(|users| usage::respond(broker, &users)),
         OperationId::CheckAccess => check_access(broker, context.parts.uri.query()),
         // `serve_public`, `respond` and the administration port serve the others.
         _ => Err(Problem::new(Code::NotFound, "this path does not exist")),
@@ -306,10 +310,6 @@ async fn dispatch(
 
 /// `GET /v1/access`
 fn check_access(broker: &BrokerClient, query: Option<&str>) -> Result<Response, Problem> {
-    let AccessQuery { verb, topic, identity } = AccessQuery::parse(query.unwrap_or_default())?;
-    let meta = broker.handle.meta();
-    let (identity, decision) = broker.caller.explain(&meta, verb, &topic, identity.as_ref())?;
-    let allowed = decision.is_ok();
-    let (Ok(reason) | Err(reason)) = decision;
-    Ok(response::json(StatusCode::OK, &AccessDecision { identity, allowed, reason }))
+    let query = RightQuery::parse(query.unwrap_or_default())?;
+    Ok(response::json(StatusCode::OK, &broker.explain_right(&query)?))
 }

@@ -5,13 +5,13 @@ mod plan;
 use hcube_api::Problem;
 use hcube_api::cluster::{ClusterQuery, PartitionRoute, RouteQuery};
 use hcube_broker::request::ask;
+use hcube_core::access::Action;
 use hcube_core::topic::{Name, slot_of};
 use http::StatusCode;
 
 use super::body::Response;
 use super::response;
 use crate::service::Service;
-use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, BrokerReply, topic_ref};
 use crate::service::cluster::{description, health};
 use crate::service::error::RequestKind;
@@ -48,7 +48,7 @@ pub(super) async fn route(
     query: Option<&str>,
 ) -> Result<Response, Problem> {
     let query = RouteQuery::parse(query.unwrap_or_default())?;
-    let topic = broker.topic(name, TopicAccess::Describe).await?;
+    let topic = broker.topic(name, Action::Describe).await?;
     let partition = match &query {
         RouteQuery::Key(key) => broker
             .handle

@@ -31,6 +31,7 @@ macro_rules! console_files {
 
 /// All files of the console by name.
 const FILES: &[(&str, &str)] = console_files![
+    "access-view.js" "access.js"
     "api.js" "captions.js" "command-line.js" "compare.js" "content.js" "cube-view.js" "cube.css" "cube.js" "data.js"
     "dialogs.js" "dom.js" "download.js" "draft.js" "fields.js" "filter-syntax.js" "filter.js" "form.js" "format.js"
     "group-data.js" "group-dialogs.js" "group-tables.js" "group-view.js" "groups-view.js" "headers.js" "health.js"

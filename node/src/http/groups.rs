@@ -9,13 +9,14 @@ use hcube_api::messages::Start;
 use hcube_api::{Code, Problem, json};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::ask;
+use hcube_core::access::Action;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
 
 use super::body::Response;
 use super::response;
-use crate::service::access::caller::{SUBSCRIBE, TopicAccess};
+use crate::service::access::caller::{SUBSCRIBE, as_resource};
 use crate::service::broker::BrokerClient;
 use crate::service::error::unknown_topic;
 use crate::service::groups::{GroupClient, put_settings};
@@ -27,7 +28,7 @@ pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> R
     let request: &PutGroup = &json::from_slice_or_default(body)?;
     let settings = &request.settings()?;
     let put = |topic: Arc<Topic>| async move {
-        let stored = broker.group_name(&topic, name)?;
+        let stored = broker.group_name(&topic, name, Action::Read)?;
         let current = match topic.group(&stored) {
             Some(_) => Arc::clone(&topic),
             None => broker.fetch_topic(&topic.name, SUBSCRIBE).await?,
@@ -54,9 +55,9 @@ pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> R
 pub(super) async fn describe(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
     let (topic, name) = (&names[0], &names[1]);
     let describe = |group: Arc<GroupClient>| async move { described(&group, StatusCode::OK).await };
-    match GroupClient::with(broker, topic, name, false, describe).await {
+    match GroupClient::inspect(broker, topic, name, describe).await {
         Err(problem) if problem.code == Code::UnknownGroup => {
-            let topic = broker.topic(topic, SUBSCRIBE).await?;
+            let topic = broker.topic(topic, Action::DescribeOffsets).await?;
             let Some(client) = GroupClient::new(broker, topic, name, name, false) else {
                 return Err(problem);
             };
@@ -69,7 +70,7 @@ pub(super) async fn describe(broker: &BrokerClient, names: &[Name]) -> Result<Re
 /// `GET /v1/topics/{topic}/groups`
 pub(super) async fn list(broker: &BrokerClient, topic: &Name) -> Result<Response, Problem> {
     // Commands list the groups of all topics that they see, and they see the topic of Kafka's groups.
-    let access = if topic.as_str() == KAFKA_GROUPS { TopicAccess::Describe } else { SUBSCRIBE };
+    let access = if topic.as_str() == KAFKA_GROUPS { Action::Describe } else { Action::DescribeOffsets };
     // A group may have been created through another peer a moment ago.
     let topic = broker.fetch_topic(topic, access).await?;
     let mut groups = Vec::new();
@@ -120,13 +121,16 @@ pub(super) async fn reset(broker: &BrokerClient, names: &[Name], body: &[u8]) ->
 
 /// `GET /v1/topics/{topic}/groups/{group}/dead`
 pub(super) async fn list_dead(broker: &BrokerClient, names: &[Name]) -> Result<Response, Problem> {
+    broker.topic(&names[0], SUBSCRIBE).await?;
     let list = |group: Arc<GroupClient>| async move {
+        // The topic may have been created again.
+        broker.authorize(SUBSCRIBE, as_resource(&group.topic))?;
         let (dead, path) = group.dead_messages().await?;
         let mut response = response::json(StatusCode::OK, &dead);
         response::set_path(&mut response, &path, group.broker.view().dimension);
         Ok(response)
     };
-    GroupClient::with(broker, &names[0], &names[1], false, list).await
+    GroupClient::inspect(broker, &names[0], &names[1], list).await
 }
 
 /// `POST …/dead/retry` and `POST …/dead/discard`. `change` is the change of a run of dead messages.

@@ -3,6 +3,7 @@
 use hcube_api::kafka_groups::{list_query, topic_query};
 use hcube_api::openapi::OperationId;
 use hcube_api::{Problem, json};
+use hcube_core::access::Action;
 use hcube_core::topic::Name;
 use http::StatusCode;
 
@@ -22,7 +23,7 @@ const PARTIAL_TIMEOUT_MS: u32 = 2_000;
 pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Problem> {
     let (topic, is_partial) = list_query(context.parts.uri.query().unwrap_or_default())?;
     if let Some(topic) = &topic {
-        context.broker.topic(topic, SUBSCRIBE).await?;
+        context.broker.topic(topic, Action::DescribeOffsets).await?;
     }
     let list = if is_partial {
         let broker = BrokerClient { timeout_ms: PARTIAL_TIMEOUT_MS, ..context.broker.clone() };
@@ -53,7 +54,7 @@ pub(super) async fn store_commits(
 async fn selected_topic(context: &RequestContext<'_>) -> Result<Option<Name>, Problem> {
     let topic = topic_query(context.parts.uri.query().unwrap_or_default())?;
     if let Some(topic) = &topic {
-        context.broker.topic(topic, SUBSCRIBE).await?;
+        context.broker.topic(topic, Action::DescribeOffsets).await?;
     }
     Ok(topic)
 }
@@ -69,6 +70,9 @@ pub(super) async fn serve(
         OperationId::ResetKafkaGroup => Some(context.json_body(body).await?),
         _ => None,
     };
+    if operation != OperationId::DescribeKafkaGroup {
+        broker.topic(context.name(), SUBSCRIBE).await?;
+    }
     let mut group = GroupInTopic::find(broker, context.name(), &context.names[1]).await?;
     let path = std::mem::take(&mut group.path);
     if let Some(reset) = reset {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use hcube_api::load::{Balancing, BalancingMove, BusyPartition, ClusterLoad, PeerLoad};
 use hcube_broker::request::ask;
+use hcube_core::access::Action;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::load::Traffic;
 use hcube_core::meta::{LoadKind, LoadMove, LoadStep};
 use hcube_core::topic::slot_of;
 
-use crate::service::access::caller::TopicAccess;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::cluster::member_status::MemberStates;
@@ -38,7 +38,7 @@ pub(super) async fn measure(broker: &BrokerClient) -> ClusterLoad {
     let meta = &view.meta;
     for ((topic, partition), traffic) in partitions {
         let Some(topic) = meta.topic_by_id(topic) else { continue };
-        if broker.caller.check(&meta.access, TopicAccess::Describe, meta.target_topic(&topic.name)).is_ok() {
+        if broker.caller.check(meta, Action::Describe, &topic.name).is_ok() {
             let slot = slot_of(&topic.name, partition, meta.slots);
             load.partitions.push(BusyPartition::new(topic.name.clone(), partition, slot, traffic.into()));
         }

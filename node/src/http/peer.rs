@@ -1,8 +1,9 @@
 //! What a peer reports about itself: its connections and its settings.
 
+use hcube_api::Problem;
 use hcube_api::label::Label;
 use hcube_api::peer::{PeerConnections, PeerSettings};
-use hcube_api::{Code, Problem};
+use hcube_core::access::{Action, Resource};
 use http::StatusCode;
 
 use super::body::Response;
@@ -11,18 +12,18 @@ use super::response;
 
 /// `GET /v1/peer/connections`
 pub(super) fn connections(context: &RequestContext<'_>) -> Response {
-    let connections = context.service.clients.list(&context.broker.caller, &context.connection.state);
+    let only = context
+        .broker
+        .authorize(Action::Inspect, Resource::Cluster)
+        .is_err()
+        .then_some(&*context.broker.caller);
+    let connections = context.service.clients.list(only, &context.connection.state);
     response::json(StatusCode::OK, &PeerConnections::new(label(context), connections))
 }
 
 /// `GET /v1/peer/settings`
 pub(super) fn settings(context: &RequestContext<'_>) -> Result<Response, Problem> {
-    let caller = &context.broker.caller;
-    if !caller.may_inspect() {
-        let detail =
-            format!("{} may not read the settings of a peer; use the administration token", caller.name());
-        return Err(Problem::new(Code::Forbidden, detail));
-    }
+    context.broker.authorize(Action::Inspect, Resource::Cluster)?;
     let (ports, node) = (&context.service.config, context.service.node.config());
     let limits = [
         ("connections_max", ports.connections_max),
@@ -42,6 +43,15 @@ pub(super) fn settings(context: &RequestContext<'_>) -> Result<Response, Problem
         StatusCode::OK,
         &PeerSettings::new(label(context), ports.shown_settings.clone(), limits),
     ))
+}
+
+/// `GET /v1/access/status`
+pub(super) fn access_status(context: &RequestContext<'_>) -> Response {
+    let access = &context.service.config.access;
+    let mut status = context.broker.access_status();
+    status.plaintext_listener =
+        access.plaintext_port.map(|_| if access.allows_anonymous { "anonymous" } else { "login" }.to_owned());
+    context.with_own_path(response::json(StatusCode::OK, &status))
 }
 
 fn label(context: &RequestContext<'_>) -> Label {

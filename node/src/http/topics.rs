@@ -10,7 +10,7 @@ use hcube_api::topics::{
 };
 use hcube_api::{Code, Problem, json};
 use hcube_broker::request::{answer, ask};
-use hcube_core::access::Verb;
+use hcube_core::access::Action;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{Name, slot_of};
@@ -18,7 +18,6 @@ use http::StatusCode;
 
 use super::body::Response;
 use super::response;
-use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, BrokerReply, topic_ref};
 use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::error::RequestKind;
@@ -37,9 +36,8 @@ pub(super) async fn list(broker: &BrokerClient, query: &str) -> Result<Response,
     let query = TopicQuery::parse(query)?;
     let view = broker.view();
     let mut visible = view.meta.topics().filter(|topic| {
-        let target = view.meta.target_topic(&topic.name);
         query.after.as_ref().is_none_or(|after| topic.name > *after)
-            && broker.caller.check(&view.meta.access, TopicAccess::Describe, target).is_ok()
+            && broker.caller.check(&view.meta, Action::Describe, &topic.name).is_ok()
     });
     let mut overview = TopicOverview::default();
     let list = &mut overview.list;
@@ -143,7 +141,7 @@ pub(super) async fn create(broker: &BrokerClient, name: &Name, body: &[u8]) -> R
 /// `GET /v1/topics/{topic}`
 pub(super) async fn describe(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
     let describe = |topic: Arc<Topic>| async move { described_topic(broker, &topic).await };
-    let body = broker.with_topic(name, TopicAccess::Describe, describe).await?;
+    let body = broker.with_topic(name, Action::Describe, describe).await?;
     let view = broker.view();
     let mut response = response::json(StatusCode::OK, &body);
     response::set_path(&mut response, &[view.status.vertex], view.dimension);
@@ -173,7 +171,7 @@ pub(super) async fn purge(broker: &BrokerClient, name: &Name, body: &[u8]) -> Re
         }
         described_topic(broker, &topic).await
     };
-    let body = broker.with_topic(name, TopicAccess::Use(Verb::Delete), purge).await?;
+    let body = broker.with_topic(name, Action::Delete, purge).await?;
     let mut response = response::json(StatusCode::OK, &body);
     response::set_path(&mut response, &[broker.view().status.vertex], broker.view().dimension);
     Ok(response)

@@ -6,13 +6,13 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerCompaction, PeerDisk, TopicSize};
 use hcube_broker::request::{OpenRun, ask};
+use hcube_core::access::Action;
 use hcube_core::topic::Name;
 use http::StatusCode;
 use serde::Serialize;
 
 use super::body::Response;
 use super::response;
-use crate::service::access::caller::TopicAccess;
 use crate::service::broker::{BrokerClient, topic_ref};
 use crate::service::cluster::member_status::MemberStates;
 use crate::service::error::RequestKind;
@@ -24,7 +24,7 @@ const SIZE_TIMEOUT_MS: u32 = 2_000;
 
 /// `GET /v1/topics/{topic}/size`
 pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
-    let topic = &broker.topic(name, TopicAccess::Describe).await?;
+    let topic = &broker.topic(name, Action::Describe).await?;
     let measure = |partition| async move {
         let request = ask::Describe { topic: topic_ref(topic), partition };
         Some(broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer.bytes)
@@ -70,7 +70,7 @@ pub(super) async fn deliveries(broker: &BrokerClient, names: &[Name]) -> Result<
         list.deliveries = stream::iter(partitions).buffered(CONCURRENCY).try_concat().await?;
         Ok(respond(broker, &list))
     };
-    GroupClient::with(broker, &names[0], &names[1], false, list).await
+    GroupClient::inspect(broker, &names[0], &names[1], list).await
 }
 
 async fn in_partition(client: &GroupClient, partition: u16) -> Result<Vec<OpenDelivery>, Problem> {

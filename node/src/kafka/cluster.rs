@@ -5,6 +5,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use hcube_api::Code;
+use hcube_core::access::Action;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Member, Topic};
 use hcube_core::placement::NodeStatus;
@@ -22,7 +23,6 @@ use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
 use super::{groups, transactions};
-use crate::service::access::caller::TopicAccess;
 use crate::service::access::connection::SharedAddress;
 use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::cluster::member_status::MemberStates;
@@ -48,16 +48,24 @@ impl Broker {
         Self { id: SHARED_ID, host: address.host.clone().into(), port: address.port.into(), rack: None }
     }
 
-    fn new(member: &Member) -> Option<Self> {
+    fn new(member: &Member, port_offset: i32) -> Option<Self> {
         let (host, port) = member.client_address.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         Some(Self {
             id: member.vertex.0.into(),
             host: host.to_owned().into(),
-            port: port.parse().ok()?,
+            port: i32::from(port.parse::<u16>().ok()?) + port_offset,
             rack: Some(member.zone.clone().into()).filter(|zone: &KafkaString| !zone.is_empty()),
         })
     }
+}
+
+/// The distance of the client's listener from the client port. It is the same at all peers.
+fn port_offset(context: &KafkaContext) -> i32 {
+    let handle = &context.broker.handle;
+    let offset =
+        |port: u16| Some(i32::from(port) - Broker::new(handle.meta().members.get(&handle.node())?, 0)?.port);
+    context.listener_port.and_then(offset).unwrap_or_default()
 }
 
 /// The hypercube as a client sees it.
@@ -67,6 +75,7 @@ struct Brokers<'c> {
     /// Members that are no brokers for now. Tools would wait for each of them.
     down: BTreeSet<NodeId>,
     is_isolated: bool,
+    port_offset: i32,
     /// See [`crate::service::cluster::reported_leaders`].
     reported_leaders: BTreeMap<ShardId, NodeId>,
 }
@@ -82,7 +91,14 @@ impl<'c> Brokers<'c> {
             let states = MemberStates::new(&view);
             down.extend(view.meta.members.keys().filter(|node| states.is_up(**node) == Some(false)));
         }
-        Self { view, shared, down, is_isolated, reported_leaders: BTreeMap::new() }
+        Self {
+            view,
+            shared,
+            down,
+            is_isolated,
+            port_offset: port_offset(context),
+            reported_leaders: BTreeMap::new(),
+        }
     }
 
     fn all(&self) -> Vec<Broker> {
@@ -90,7 +106,7 @@ impl<'c> Brokers<'c> {
             Some(address) => vec![Broker::shared(address)],
             None => {
                 let up = self.view.meta.members.values().filter(|member| !self.down.contains(&member.node));
-                up.filter_map(Broker::new).collect()
+                up.filter_map(|member| Broker::new(member, self.port_offset)).collect()
             }
         }
     }
@@ -191,8 +207,8 @@ pub(super) async fn find_coordinator(
 async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broker, (i16, String)> {
     let broker = &context.broker;
     let group = broker
-        .kafka_group(name.as_str())
-        .or_else(|problem| broker.caller.watched_group(name.as_str()).ok_or(problem));
+        .kafka_group(name.as_str(), Action::Describe)
+        .or_else(|problem| broker.caller.watched_group(&broker.handle.meta(), name.as_str()).ok_or(problem));
     let group =
         group.map_err(|problem| (groups::code(&problem.clone().into()), problem.detail.to_string()))?;
     if let Some(address) = &context.shared_address {
@@ -203,7 +219,8 @@ async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broke
         .find_coordinator(group.partition())
         .await
         .map_err(|problem| unavailable(problem.detail.to_string()))?;
-    let found = broker.handle.meta().members.get(&node).and_then(Broker::new);
+    let found =
+        broker.handle.meta().members.get(&node).and_then(|member| Broker::new(member, port_offset(context)));
     found.ok_or_else(|| unavailable("the coordinator has no address".to_owned()))
 }
 
@@ -213,21 +230,29 @@ async fn transaction_coordinator(
     version: i16,
 ) -> Result<Broker, (i16, String)> {
     let unavailable = |detail: &str| (ErrorCode::CoordinatorNotAvailable.into(), detail.to_owned());
-    let id = context.broker.transactional_id(name.as_str()).map_err(|problem| match problem.code {
-        Code::NotReady => unavailable(&problem.detail),
-        // librdkafka, which sends this version, retries after all other codes. It prints the message.
-        Code::InvalidName if version == 2 => {
-            (ErrorCode::TransactionalIdAuthorizationFailed.into(), problem.detail.to_string())
-        }
-        _ => (transactions::code(&problem, false), problem.detail.to_string()),
-    })?;
+    let id = context.broker.transactional_id(name.as_str(), Action::Describe).map_err(
+        |problem| match problem.code {
+            Code::NotReady => unavailable(&problem.detail),
+            // librdkafka, which sends this version, retries after all other codes. It prints the message.
+            Code::InvalidName if version == 2 => {
+                (ErrorCode::TransactionalIdAuthorizationFailed.into(), problem.detail.to_string())
+            }
+            _ => (transactions::code(&problem, false), problem.detail.to_string()),
+        },
+    )?;
     if let Some(address) = &context.shared_address {
         return Ok(Broker::shared(address));
     }
     let (_, vertex) =
         context.broker.describe_transactional_id(id).await.map_err(|problem| unavailable(&problem.detail))?;
-    let found =
-        vertex.and_then(|vertex| context.broker.handle.meta().member_at(vertex).and_then(Broker::new));
+    let found = vertex.and_then(|vertex| {
+        context
+            .broker
+            .handle
+            .meta()
+            .member_at(vertex)
+            .and_then(|member| Broker::new(member, port_offset(context)))
+    });
     found.ok_or_else(|| unavailable("the coordinator has no address"))
 }
 
@@ -257,8 +282,7 @@ pub(super) async fn metadata(
         None => {
             let view = &brokers.view;
             let visible = view.meta.topics().filter(|topic| {
-                let target = view.meta.target_topic(&topic.name);
-                context.broker.caller.check(&view.meta.access, TopicAccess::Describe, target).is_ok()
+                context.broker.caller.check(&view.meta, Action::Describe, &topic.name).is_ok()
             });
             visible.map(|topic| describe_topic(&context, &brokers, topic)).collect()
         }
@@ -307,7 +331,7 @@ async fn try_find(
     key: &TopicKey,
     may_create: bool,
 ) -> Result<Arc<Topic>, KafkaError> {
-    match key.find(&context.broker, TopicAccess::Describe).await {
+    match key.find(&context.broker, Action::Describe).await {
         Err(KafkaError::Service(problem))
             if problem.code == Code::UnknownTopic
                 && may_create

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
+use hcube_core::access::UserName;
 use hcube_core::feature;
 use kacrab_protocol::generated::{ApiKey, ApiVersionsRequestData};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -51,6 +52,10 @@ pub(crate) struct KafkaConnection {
     pub client: ClientConnection,
     /// Whether this peer has TLS, and the client does not use it.
     pub lacks_tls: bool,
+    /// The sender without a login: the subject of a certificate, or the anonymous user.
+    pub user: Option<UserName>,
+    /// The port of the connection, at a listener for users.
+    pub listener_port: Option<u16>,
     pub shared_address: Option<Arc<SharedAddress>>,
 }
 
@@ -105,7 +110,7 @@ impl KafkaConnection {
         let mut frames = FrameBuffer::default();
         let redirects = ClientRedirects::new(self.shared_address.is_some());
         let shared = &Shared {
-            login: KafkaLogin::new(&self.service, &self.client),
+            login: KafkaLogin::new(&self.service, &self.client, self.user.clone()),
             throttle: Throttle::new(&self.client.limits.rates),
             producer: ProducerConnection::new(redirects),
             consumer: Arc::default(),
@@ -197,8 +202,8 @@ impl KafkaConnection {
             }
             ApiKey::SaslHandshake => Some(login.choose_mechanism(&mut request)),
             ApiKey::SaslAuthenticate => {
-                let (bytes, is_logged_in) = login.authenticate(&mut request).await?;
-                return Ok(Reply::ready(bytes, !is_logged_in));
+                let (bytes, stays_open) = login.authenticate(&mut request).await?;
+                return Ok(Reply::ready(bytes, !stays_open));
             }
             _ => None,
         };
@@ -228,6 +233,7 @@ impl KafkaConnection {
             client: self.client.remote,
             client_id: std::mem::take(&mut request.client_id),
             shared_address: self.shared_address.clone(),
+            listener_port: self.listener_port,
             presence: Arc::clone(presence),
             redirects: producer.redirects.clone(),
         };

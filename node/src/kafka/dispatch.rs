@@ -5,18 +5,19 @@ use std::io;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use kacrab_protocol::generated::{
-    AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterConfigsRequestData, ApiKey,
-    ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData, CreateAclsRequestData,
-    CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
-    DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData,
-    DescribeClientQuotasRequestData, DescribeClusterRequestData, DescribeConfigsRequestData,
-    DescribeGroupsRequestData, DescribeLogDirsRequestData, DescribeProducersRequestData,
-    DescribeTransactionsRequestData, DescribeUserScramCredentialsRequestData, EndTxnRequestData,
-    FindCoordinatorRequestData, HeartbeatRequestData, IncrementalAlterConfigsRequestData,
-    InitProducerIdRequestData, JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData,
-    ListOffsetsRequestData, ListPartitionReassignmentsRequestData, ListTransactionsRequestData,
-    MetadataRequestData, OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData,
-    SyncGroupRequestData, TxnOffsetCommitRequestData,
+    AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterClientQuotasRequestData,
+    AlterConfigsRequestData, AlterUserScramCredentialsRequestData, ApiKey, ConsumerGroupDescribeRequestData,
+    ConsumerGroupHeartbeatRequestData, CreateAclsRequestData, CreatePartitionsRequestData,
+    CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData, DeleteRecordsRequestData,
+    DeleteTopicsRequestData, DescribeAclsRequestData, DescribeClientQuotasRequestData,
+    DescribeClusterRequestData, DescribeConfigsRequestData, DescribeGroupsRequestData,
+    DescribeLogDirsRequestData, DescribeProducersRequestData, DescribeTransactionsRequestData,
+    DescribeUserScramCredentialsRequestData, EndTxnRequestData, FindCoordinatorRequestData,
+    HeartbeatRequestData, IncrementalAlterConfigsRequestData, InitProducerIdRequestData,
+    JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData, ListOffsetsRequestData,
+    ListPartitionReassignmentsRequestData, ListTransactionsRequestData, MetadataRequestData,
+    OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData, SyncGroupRequestData,
+    TxnOffsetCommitRequestData,
 };
 
 use super::decoded_size;
@@ -80,6 +81,10 @@ impl KafkaRequest {
             ApiKey::CreateAcls => serve!(CreateAclsRequestData, acls::create),
             ApiKey::DeleteAcls => serve!(DeleteAclsRequestData, acls::delete),
             ApiKey::DescribeClientQuotas => serve!(DescribeClientQuotasRequestData, users::describe_quotas),
+            ApiKey::AlterClientQuotas => serve!(AlterClientQuotasRequestData, users::alter_quotas),
+            ApiKey::AlterUserScramCredentials => {
+                serve!(AlterUserScramCredentialsRequestData, users::alter_credentials)
+            }
             ApiKey::DescribeUserScramCredentials => {
                 serve!(DescribeUserScramCredentialsRequestData, users::describe_credentials)
             }

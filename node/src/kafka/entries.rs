@@ -93,6 +93,8 @@ requests! {
         => |request| named(&request.resources),
     CreateAclsRequestData => |request| named(&request.creations),
     DeleteAclsRequestData => |request| named(&request.filters),
+    AlterClientQuotasRequestData => |request| named(&request.entries),
+    AlterUserScramCredentialsRequestData => |request| named(&request.deletions) + named(&request.upsertions),
     LeaveGroupRequestData => |request| named(&request.members),
     DescribeUserScramCredentialsRequestData => |request| request.users.as_deref().map_or(0, named),
     // Their responses do not grow with their entries.

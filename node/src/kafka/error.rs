@@ -5,7 +5,9 @@ use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
-use crate::service::access::caller::RESERVED_TOPIC;
+use crate::service::access::caller::{
+    REFUSED_CLUSTER, REFUSED_GROUP, REFUSED_TRANSACTIONAL_ID, RESERVED_TOPIC,
+};
 use crate::service::error::{MESSAGES_LOST, TRANSACTION_STATE, UNKNOWN_TRANSACTIONAL_ID};
 
 /// The code of a success.
@@ -70,6 +72,11 @@ pub(super) fn code(problem: &Problem) -> i16 {
     code_or(problem, ErrorCode::NotEnoughReplicas)
 }
 
+/// The error code for a request about users or ACLs. Tools repeat a change after `NotController`.
+pub(super) fn accounts_code(problem: &Problem) -> i16 {
+    code_or(problem, ErrorCode::NotController)
+}
+
 /// The error code for a publish.
 pub(super) fn publish_code(problem: &Problem) -> i16 {
     match problem.code {
@@ -114,6 +121,11 @@ pub(super) fn code_or(problem: &Problem, temporary: ErrorCode) -> i16 {
         Code::UnknownProducer => ErrorCode::UnknownProducerId,
         Code::PublishUnknown | Code::Timeout => ErrorCode::RequestTimedOut,
         Code::Unauthorized => ErrorCode::SaslAuthenticationFailed,
+        Code::Forbidden if has_reason(problem, REFUSED_GROUP) => ErrorCode::GroupAuthorizationFailed,
+        Code::Forbidden if has_reason(problem, REFUSED_TRANSACTIONAL_ID) => {
+            ErrorCode::TransactionalIdAuthorizationFailed
+        }
+        Code::Forbidden if has_reason(problem, REFUSED_CLUSTER) => ErrorCode::ClusterAuthorizationFailed,
         Code::Forbidden => ErrorCode::TopicAuthorizationFailed,
         // Nothing was changed, and clients repeat the request.
         Code::NoLeader
@@ -151,6 +163,7 @@ pub(super) fn status(code: i16) -> u16 {
         Kafka::SaslAuthenticationFailed => Code::Unauthorized,
         Kafka::TopicAuthorizationFailed
         | Kafka::GroupAuthorizationFailed
+        | Kafka::ClusterAuthorizationFailed
         | Kafka::TransactionalIdAuthorizationFailed => Code::Forbidden,
         Kafka::UnknownTopicOrPartition | Kafka::UnknownTopicId => Code::UnknownTopic,
         Kafka::UnknownProducerId => Code::UnknownProducer,

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::request::{ClientPresence, KafkaContext};
 use crate::service::cluster::phase::closed;
-use crate::service::kafka_groups::CoordinatorError;
+use crate::service::kafka_groups::{CoordinatorError, action_of};
 use crate::service::limits::response_memory::RESPONSE_TOO_LARGE;
 
 /// How often a request is repeated while this peer is overloaded.
@@ -33,7 +33,11 @@ async fn call(
     member: MemberRef,
     request: GroupRequest,
 ) -> Result<GroupResponse, CoordinatorError> {
-    let mut call = context.broker.group_call(context.broker.kafka_group(group.as_str())?, member, request);
+    let mut call = context.broker.group_call(
+        context.broker.kafka_group(group.as_str(), action_of(&request))?,
+        member,
+        request,
+    );
     let ClientPresence { is_closed, has_given_up } = &*context.presence;
     let mut retries = 0..RETRIES_MAX;
     while !has_given_up.load(Ordering::Relaxed) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
+use hcube_core::access::Action;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
@@ -11,7 +12,6 @@ use kacrab_protocol::generated::ErrorCode;
 use kacrab_protocol::{KafkaString, KafkaUuid};
 
 use super::error::KafkaError;
-use crate::service::access::caller::TopicAccess;
 use crate::service::broker::BrokerClient;
 
 /// How a request names a topic: with its name, or in newer versions with its id.
@@ -42,7 +42,7 @@ impl TopicKey {
 
     /// # Errors
     /// Those of [`Self::name`] and of [`BrokerClient::topic`].
-    pub async fn find(&self, broker: &BrokerClient, access: TopicAccess) -> Result<Arc<Topic>, KafkaError> {
+    pub async fn find(&self, broker: &BrokerClient, access: Action) -> Result<Arc<Topic>, KafkaError> {
         Ok(broker.topic(&self.name(broker)?, access).await?)
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct KafkaOutcome {
     failure: Option<u16>,
     /// Refused topics and groups. Newer requests have the ID of a topic instead of its name.
     refused: Vec<(KafkaString, KafkaUuid)>,
-    /// The group of a request whose response does not name it.
+    /// The group of a request whose response does not name it, or the user of a login.
     pub group: KafkaString,
     /// Whether a consumer has received no record.
     pub is_empty: bool,
@@ -188,7 +188,12 @@ responses! { |response, outcome|
         named!(outcome, response.groups, group_id);
     }
     DeleteGroupsResponseData => { named!(outcome, response.results, group_id); }
-    DescribeUserScramCredentialsResponseData => { named!(outcome, response.results, user); }
+    DescribeUserScramCredentialsResponseData => {
+        outcome.add(response.error_code);
+        named!(outcome, response.results, user);
+    }
+    AlterUserScramCredentialsResponseData => { named!(outcome, response.results, user); }
+    AlterClientQuotasResponseData => { response.entries.iter().for_each(|entry| outcome.add(entry.error_code)); }
     CreateAclsResponseData => { response.results.iter().for_each(|result| outcome.add(result.error_code)); }
     DeleteAclsResponseData => {
         response.filter_results.iter().for_each(|result| outcome.add(result.error_code));

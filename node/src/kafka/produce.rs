@@ -10,6 +10,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
 use hcube_broker::request::ask;
 use hcube_broker::transaction::TransactionRef;
+use hcube_core::access::{Action, Resource};
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::BatchProducer;
@@ -103,11 +104,12 @@ impl ProducerConnection {
         let body = ProduceRequestData::read(&mut std::mem::take(&mut request.body), request.version)?;
         let transactional =
             Transactional { id: body.transactional_id.as_ref(), joins: request.version >= JOINS_VERSION };
+        let allowed = transactional.id.map_or(Ok(()), |id| transactions::check_rights(broker, id, None));
         let mut topics = Vec::with_capacity(body.topic_data.len());
         for data in body.topic_data {
             let key = TopicKey::new(data.name.to_string().into(), data.topic_id);
             let name = match body.acks {
-                -1..=1 => key.name(broker),
+                -1..=1 => allowed.clone().map_err(Into::into).and_then(|()| key.name(broker)),
                 _ => Err(KafkaError::exactly(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or all")),
             };
             let mut responses = Vec::with_capacity(data.partition_data.len());
@@ -284,6 +286,9 @@ pub(super) async fn init_producer(
         return transactions::init(&context, id, &request, version).await;
     }
     let response = InitProducerIdResponseData::default();
+    if let Err(problem) = context.broker.authorize(Action::IdempotentWrite, Resource::Cluster) {
+        return response.with_error_code(error::code(&problem)).with_producer_id(-1).with_producer_epoch(-1);
+    }
     match request.producer_epoch.checked_add(1) {
         Some(epoch) if request.producer_id >= 0 && epoch > 0 => {
             response.with_producer_id(request.producer_id).with_producer_epoch(epoch)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_core::access::{Action, Resource};
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Placement;
 use hcube_core::topic::slot_of;
@@ -11,7 +12,6 @@ use kacrab_protocol::generated::{
 };
 
 use super::request::KafkaContext;
-use crate::service::access::caller::TopicAccess;
 use crate::service::limits::response_memory::PARTITION_BYTES;
 
 pub(super) async fn list(
@@ -19,6 +19,11 @@ pub(super) async fn list(
     request: ListPartitionReassignmentsRequestData,
 ) -> ListPartitionReassignmentsResponseData {
     let mut response = ListPartitionReassignmentsResponseData::default();
+    if let Err(problem) = context.broker.authorize(Action::Describe, Resource::Cluster) {
+        return response
+            .with_error_code(super::error::code(&problem))
+            .with_error_message(super::error::message(&problem));
+    }
     // Such a client sees a single broker.
     if context.shared_address.is_some() {
         return response;
@@ -30,12 +35,7 @@ pub(super) async fn list(
     let meta = context.broker.handle.meta();
     let id_of = |node| meta.members.get(&node).map(|member| member.vertex.0.into());
     for topic in meta.topics() {
-        if context
-            .broker
-            .caller
-            .check(&meta.access, TopicAccess::Describe, meta.target_topic(&topic.name))
-            .is_err()
-        {
+        if context.broker.caller.check(&meta, Action::Describe, &topic.name).is_err() {
             continue;
         }
         let named = named.get(topic.name.as_str());

@@ -22,14 +22,14 @@ use crate::service::Service;
 use crate::service::access::audit::{AuditOutcome, AuditedRequest};
 use crate::service::access::caller::Caller;
 use crate::service::access::connection::SharedAddress;
-use crate::service::access::ending::EndedRequest;
+use crate::service::access::ending::{EndedRequest, LOGIN_LABEL};
 use crate::service::broker::BrokerClient;
 
 /// The requests that this peer serves, and their versions: those of Kafka 4.
 ///
 /// Clients with old versions of librdkafka do not compress unless `Produce` and `SaslHandshake` begin at version 0. The earliest
 /// versions of `Produce` are therefore announced, but not served.
-const SERVED: [(ApiKey, i16, i16); 43] = [
+const SERVED: [(ApiKey, i16, i16); 45] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 17),
     (ApiKey::ListOffsets, 1, 10),
@@ -66,7 +66,9 @@ const SERVED: [(ApiKey, i16, i16); 43] = [
     (ApiKey::ListPartitionReassignments, 0, 0),
     (ApiKey::OffsetDelete, 0, 0),
     (ApiKey::DescribeClientQuotas, 0, 1),
+    (ApiKey::AlterClientQuotas, 0, 1),
     (ApiKey::DescribeUserScramCredentials, 0, 0),
+    (ApiKey::AlterUserScramCredentials, 0, 0),
     (ApiKey::DescribeCluster, 0, 2),
     (ApiKey::DescribeProducers, 0, 0),
     (ApiKey::DescribeTransactions, 0, 0),
@@ -105,6 +107,8 @@ pub(super) struct KafkaContext {
     pub client_id: String,
     /// Only for clients that cannot reach each peer at an address of its own. They see a single broker at this one.
     pub shared_address: Option<Arc<SharedAddress>>,
+    /// The port of the connection, at a listener for users.
+    pub listener_port: Option<u16>,
     pub presence: Arc<ClientPresence>,
     pub redirects: ClientRedirects,
 }
@@ -119,7 +123,7 @@ pub(super) struct ClientPresence {
 }
 
 impl KafkaContext {
-    /// Writes a change of a topic to the audit log, if it was made. Refusals are logged when their request ends.
+    /// Writes a change of a topic, a user or an ACL to the audit log, if it was made. Refusals are logged when their request ends.
     pub fn audit<E>(&self, method: &str, topic: &KafkaString, result: Result<(), E>) {
         if result.is_ok() {
             let outcome = AuditOutcome::Changed;
@@ -220,7 +224,7 @@ impl KafkaRequest {
             ApiKey::Metadata => "kafka-metadata",
             ApiKey::ListOffsets => "kafka-list-offsets",
             ApiKey::EndTxn => "kafka-end-transaction",
-            ApiKey::SaslAuthenticate => "kafka-login",
+            ApiKey::SaslAuthenticate => LOGIN_LABEL,
             _ => "kafka-other",
         }
     }

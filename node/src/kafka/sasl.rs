@@ -1,37 +1,58 @@
-//! SASL: a client sends its token as the password of PLAIN, or as OAUTHBEARER (RFC 7628).
+//! SASL: a client sends its token as the password of PLAIN, or as OAUTHBEARER (RFC 7628). A user logs in with SCRAM.
 
+use hcube_core::access::ScramMechanism;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{ErrorCode, SaslHandshakeRequestData, SaslHandshakeResponseData};
 
-const OAUTHBEARER: &str = "OAUTHBEARER";
-const PLAIN: &str = "PLAIN";
+use crate::service::access::admission::Senders;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mechanism {
     Plain,
     OauthBearer,
+    Scram(ScramMechanism),
+}
+
+/// The mechanisms of a port. A peer without TLS has no users.
+pub(super) fn offered(senders: Senders, has_users: bool) -> &'static [Mechanism] {
+    use Mechanism::{OauthBearer, Plain, Scram};
+    const ALL: &[Mechanism] =
+        &[OauthBearer, Plain, Scram(ScramMechanism::Sha256), Scram(ScramMechanism::Sha512)];
+    let (tokens, passwords) = ALL.split_at(2);
+    match senders {
+        Senders::Clients if has_users => ALL,
+        Senders::Clients | Senders::Administrators => tokens,
+        Senders::Plaintext => passwords,
+        Senders::Certified => &[],
+    }
 }
 
 /// Chooses the mechanism that the client wants.
 pub(super) fn handshake(
     request: &SaslHandshakeRequestData,
+    offered: &[Mechanism],
 ) -> (Option<Mechanism>, SaslHandshakeResponseData) {
-    let mechanism = match request.mechanism.as_str() {
-        PLAIN => Some(Mechanism::Plain),
-        OAUTHBEARER => Some(Mechanism::OauthBearer),
-        _ => None,
-    };
+    let mechanism = offered.iter().copied().find(|one| one.name() == request.mechanism.as_str());
     let error = if mechanism.is_some() { ErrorCode::None } else { ErrorCode::UnsupportedSaslMechanism };
-    let mechanisms = [OAUTHBEARER, PLAIN].map(KafkaString::from_static).to_vec();
+    let mechanisms = offered.iter().map(|one| KafkaString::from_static(one.name())).collect();
     let response =
         SaslHandshakeResponseData::default().with_error_code(error.into()).with_mechanisms(mechanisms);
     (mechanism, response)
 }
 
 impl Mechanism {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::OauthBearer => "OAUTHBEARER",
+            Self::Scram(mechanism) => mechanism.as_str(),
+        }
+    }
+
     /// The token in the client's message. `None` if the message is malformed.
     pub fn token(self, message: &[u8]) -> Option<&[u8]> {
         match self {
+            Self::Scram(_) => None,
             // authorization id NUL user NUL password
             Self::Plain => message.split(|byte| *byte == 0).nth(2),
             // n,, ^A key=value ^A ... ^A ^A

@@ -1,7 +1,7 @@
 //! Describes and changes the settings of topics and peers.
 
 use hcube_api::Problem;
-use hcube_core::access::Verb;
+use hcube_core::access::{Action, Resource};
 use hcube_core::meta::{StoredSettings, Topic};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
@@ -14,12 +14,12 @@ use kacrab_protocol::generated::{
 use super::names::parse_name;
 use super::request::KafkaContext;
 use super::{broker_settings, error};
-use crate::service::access::caller::TopicAccess;
 use crate::service::topics::topic_settings::{DescribedSetting, TopicSettings};
 
 /// The resource types of a request.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 /// What a change does with a setting.
 const SET: i8 = 0;
@@ -68,10 +68,11 @@ async fn settings_of(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Problem> {
     context.broker.memory.check()?;
+    check_right(context, Action::DescribeConfigs, resource.resource_type, &resource.resource_name)?;
     match resource.resource_type {
         TOPIC => {
             let name = parse_name(&resource.resource_name)?;
-            let (_, stored) = context.broker.topic_with_settings(&name, TopicAccess::Describe).await?;
+            let (_, stored) = context.broker.topic_with_settings(&name, Action::DescribeConfigs).await?;
             Ok(TopicSettings::new(stored).describe().collect())
         }
         BROKER => Ok(broker_settings::describe(context, resource.resource_name.as_str())),
@@ -150,6 +151,7 @@ async fn change(
     validate_only: bool,
     edit: impl Fn(&mut TopicSettings) -> Result<(), Problem>,
 ) -> Result<(), Problem> {
+    check_right(context, Action::AlterConfigs, resource_type, topic)?;
     if resource_type != TOPIC {
         return Err(Problem::invalid("only the settings of topics can be changed"));
     }
@@ -159,11 +161,24 @@ async fn change(
         edit(&mut settings).map(|()| settings.stored())
     };
     if validate_only {
-        let (topic, stored) =
-            context.broker.topic_with_settings(&name, TopicAccess::Use(Verb::Create)).await?;
+        let (topic, stored) = context.broker.topic_with_settings(&name, Action::AlterConfigs).await?;
         return edit(&topic, stored).map(drop);
     }
     let result = context.broker.update_topic(&name, 0, edit).await.map(drop);
     context.audit("AlterConfigs", topic, result.as_ref().copied());
     result
+}
+
+/// Topics are checked when they are looked up.
+fn check_right(
+    context: &KafkaContext,
+    action: Action,
+    resource_type: i8,
+    name: &KafkaString,
+) -> Result<(), Problem> {
+    match resource_type {
+        BROKER => context.broker.authorize(action, Resource::Cluster),
+        GROUP => context.broker.kafka_group(name.as_str(), action).map(drop),
+        _ => Ok(()),
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hcube_api::topics::{Partitioner, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
-use hcube_core::access::Verb;
+use hcube_core::access::Action;
 use hcube_core::feature;
 use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
@@ -18,7 +18,6 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::request::KafkaContext;
-use crate::service::access::caller::TopicAccess;
 use crate::service::topics::ChangedTopic;
 use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
 
@@ -96,7 +95,7 @@ async fn create_topic(
     };
     let partitions = partitions(context, count)?;
     let meta = context.broker.handle.meta();
-    context.broker.caller.check(&meta.access, TopicAccess::Use(Verb::Create), meta.target_topic(&name))?;
+    context.broker.caller.check(&meta, Action::Create, &name)?;
     let existing = meta.topic(&name).map(|topic| topic.id);
     let exists = || Problem::new(Code::TopicExists, format!("topic {name} exists"));
     if existing.is_some() {
@@ -133,8 +132,8 @@ pub(super) async fn delete(
     });
     let mut responses = Vec::new();
     for key in named.chain(either) {
-        let result = match key.name(&context.broker) {
-            Ok(name) => context.broker.delete_topic(&name).await.map_err(Into::into),
+        let result = match key.find(&context.broker, Action::Describe).await {
+            Ok(topic) => context.broker.delete_topic(&topic.name).await.map_err(Into::into),
             Err(error) => Err(error),
         };
         context.audit("DeleteTopics", &key.text, result.as_ref().map(drop));
@@ -179,7 +178,7 @@ async fn add_partitions(
     validate_only: bool,
 ) -> Result<(), Problem> {
     let name = parse_name(name)?;
-    let current = context.broker.fetch_topic(&name, TopicAccess::Use(Verb::Create)).await?.partitions;
+    let current = context.broker.fetch_topic(&name, Action::Alter).await?.partitions;
     if i32::from(current) >= count {
         let detail = format!("topic {name} has {current} partitions already");
         return Err(Problem::invalid(detail).with("setting", "partitions"));

@@ -6,6 +6,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::transaction::{
     Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef,
 };
+use hcube_core::access::Action;
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddOffsetsToTxnResponseData, AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequestData, AddPartitionsToTxnResponseData, AddPartitionsToTxnTopicResult,
@@ -43,7 +44,18 @@ pub(super) fn named(
     joins: bool,
 ) -> Result<TransactionRef, Problem> {
     let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
-    Ok(TransactionRef { id: broker.transactional_id(id.as_str())?, producer, joins })
+    Ok(TransactionRef { id: broker.transactional_id(id.as_str(), Action::Write)?, producer, joins })
+}
+
+/// Kafka reports a missing right on the ID first, then one on the group, and only then those on topics.
+pub(super) fn check_rights(
+    broker: &BrokerClient,
+    id: &KafkaString,
+    group: Option<&KafkaString>,
+) -> Result<(), Problem> {
+    let meta = broker.handle.meta();
+    broker.caller.transactional_id(&meta, id.as_str(), Action::Write)?;
+    group.map_or(Ok(()), |group| broker.caller.kafka_group(&meta, group.as_str(), Action::Read).map(drop))
 }
 
 /// The error code for a request to a coordinator. After `NotCoordinator`, all clients repeat it.
@@ -123,10 +135,13 @@ pub(super) async fn add_partitions(
     version: i16,
 ) -> AddPartitionsToTxnResponseData {
     let broker = &context.broker;
+    let allowed = check_rights(broker, &request.v3_and_below_transactional_id, None)
+        .map_err(|problem| error::code(&problem));
     let mut found: Vec<Result<Participant, i16>> = Vec::new();
     for topic in &request.v3_and_below_topics {
         let named = TopicKey::new(topic.name.clone(), KafkaUuid::ZERO).find(broker, PUBLISH).await;
         found.extend(topic.partitions.iter().map(|index| {
+            allowed?;
             let named = named.as_ref().map_err(|error| error.code(groups::offsets::topic_code))?;
             Ok(broker.participant(
                 named,
@@ -167,8 +182,12 @@ pub(super) async fn add_offsets(
     version: i16,
 ) -> AddOffsetsToTxnResponseData {
     let broker = &context.broker;
-    let participant =
-        async { broker.group_participant(&broker.kafka_group(request.group_id.as_str())?).await };
+    if let Err(problem) = check_rights(broker, &request.transactional_id, None) {
+        return AddOffsetsToTxnResponseData::default().with_error_code(error::code(&problem));
+    }
+    let participant = async {
+        broker.group_participant(&broker.kafka_group(request.group_id.as_str(), Action::Read)?).await
+    };
     let code = match participant.await {
         Ok(participant) => {
             let transaction =

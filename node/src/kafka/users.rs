@@ -1,29 +1,191 @@
-//! Lists Kafka's SCRAM users and client quotas. hcube has tokens with quotas of their own instead, so both lists are empty.
+//! Lists and changes the passwords of users. hcube has quotas of its own, so the list of Kafka's client quotas is empty.
 
+use std::collections::BTreeMap;
+
+use hcube_api::Problem;
+use hcube_core::access::{
+    AccountChange, Action, PasswordChange, Resource, ScramCredential, ScramMechanism, UserName,
+};
+use hcube_tls::scram;
+use kacrab_protocol::KafkaString;
+use kacrab_protocol::generated::alter_client_quotas_response::{EntityData, EntryData};
 use kacrab_protocol::generated::{
+    AlterClientQuotasRequestData, AlterClientQuotasResponseData, AlterUserScramCredentialsRequestData,
+    AlterUserScramCredentialsResponseData, AlterUserScramCredentialsResult, CredentialInfo,
     DescribeClientQuotasRequestData, DescribeClientQuotasResponseData,
     DescribeUserScramCredentialsRequestData, DescribeUserScramCredentialsResponseData,
-    DescribeUserScramCredentialsResult, ErrorCode,
+    DescribeUserScramCredentialsResult, ErrorCode, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 
+use super::acls::check_right;
+use super::error::{self, KafkaError, accounts_code};
 use super::request::KafkaContext;
+use crate::service::access::accounts::ACL_BYTES;
+
+const SALT_BYTES_MAX: usize = 1024;
 
 pub(super) async fn describe_quotas(
-    _: KafkaContext,
+    context: KafkaContext,
     _: DescribeClientQuotasRequestData,
 ) -> DescribeClientQuotasResponseData {
-    DescribeClientQuotasResponseData::default().with_entries(Some(Vec::new()))
+    let response = DescribeClientQuotasResponseData::default();
+    match context.broker.authorize(Action::DescribeConfigs, Resource::Cluster) {
+        Ok(()) => response.with_entries(Some(Vec::new())),
+        Err(problem) => {
+            response.with_error_code(accounts_code(&problem)).with_error_message(error::message(&problem))
+        }
+    }
+}
+
+/// Only removals succeed, which tools send when they delete a user.
+pub(super) async fn alter_quotas(
+    context: KafkaContext,
+    request: AlterClientQuotasRequestData,
+) -> AlterClientQuotasResponseData {
+    let refusal = context.broker.authorize(Action::AlterConfigs, Resource::Cluster).err();
+    let detail = "hcube has quotas of its own; set them for User:NAME in spec.access.quotas of the Hypercube, or with PUT /v1/access";
+    let entries = request.entries.into_iter().map(|entry| {
+        let problem = refusal
+            .clone()
+            .or_else(|| entry.ops.iter().any(|change| !change.remove).then(|| Problem::invalid(detail)));
+        let entity = entry.entity.into_iter().map(|one| {
+            EntityData::default().with_entity_type(one.entity_type).with_entity_name(one.entity_name)
+        });
+        EntryData::default()
+            .with_entity(entity.collect())
+            .with_error_code(problem.as_ref().map_or(error::NONE, accounts_code))
+            .with_error_message(problem.as_ref().and_then(error::message))
+    });
+    AlterClientQuotasResponseData::default().with_entries(entries.collect())
 }
 
 pub(super) async fn describe_credentials(
-    _: KafkaContext,
+    context: KafkaContext,
     request: DescribeUserScramCredentialsRequestData,
 ) -> DescribeUserScramCredentialsResponseData {
-    let mut users = request.users.unwrap_or_default();
-    users.sort_unstable_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
-    users.dedup_by(|a, b| a.name == b.name);
+    let response = DescribeUserScramCredentialsResponseData::default();
+    let meta = context.broker.handle.meta();
+    let allowed = check_right(&context, Action::Inspect)
+        .and_then(|()| Ok(context.broker.memory.add(ACL_BYTES * meta.accounts.users.len())?));
+    let users = match allowed {
+        Ok(()) => &*meta.accounts.users,
+        Err(KafkaError::Protocol(ErrorCode::SecurityDisabled, _)) => &BTreeMap::new(),
+        Err(error) => {
+            return response.with_error_code(error.code(accounts_code)).with_error_message(error.message());
+        }
+    };
+    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+    for user in request.users.iter().flatten() {
+        *counts.entry(user.name.as_str()).or_default() += 1;
+    }
+    if counts.is_empty() {
+        counts.extend(users.keys().map(|user| (user.name(), 1)));
+    }
+    let results = counts.into_iter().map(|(name, count)| {
+        let result = DescribeUserScramCredentialsResult::default().with_user(name.to_owned().into());
+        match UserName::new(name).ok().and_then(|name| users.get(&name)) {
+            _ if count > 1 => result.with_error_code(ErrorCode::DuplicateResource.into()),
+            None => result.with_error_code(ErrorCode::ResourceNotFound.into()),
+            Some(user) => {
+                let infos = user.credentials.iter().map(|(mechanism, credential)| {
+                    CredentialInfo::default()
+                        .with_mechanism(*mechanism as i8)
+                        .with_iterations(credential.iterations.cast_signed())
+                });
+                result.with_credential_infos(infos.collect())
+            }
+        }
+    });
+    response.with_results(results.collect())
+}
+
+/// All changes of one user succeed or fail together.
+pub(super) async fn alter_credentials(
+    context: KafkaContext,
+    request: AlterUserScramCredentialsRequestData,
+) -> AlterUserScramCredentialsResponseData {
+    let mut allowed = check_right(&context, Action::Alter);
+    if allowed.is_ok() && !request.deletions.is_empty() {
+        allowed = context.broker.catch_up_accounts().await.map_err(Into::into);
+    }
+    let mut users: BTreeMap<&str, Result<Vec<PasswordChange>, KafkaError>> = BTreeMap::new();
+    let mut add = |name, parse: &dyn Fn() -> Result<PasswordChange, KafkaError>| {
+        let user = users.entry(name).or_insert_with(|| allowed.clone().map(|()| Vec::new()));
+        let Ok(changes) = user else { return };
+        match parse() {
+            Ok(change) if changes.iter().all(|other| other.1 != change.1) => changes.push(change),
+            Ok(_) => {
+                *user = Err(KafkaError::exactly(
+                    ErrorCode::DuplicateResource,
+                    "the request changes a credential twice",
+                ))
+            }
+            Err(error) => *user = Err(error),
+        }
+    };
+    request.deletions.iter().for_each(|one| add(one.name.as_str(), &|| deletion(&context, one)));
+    request.upsertions.iter().for_each(|one| add(one.name.as_str(), &|| upsertion(one)));
+    let changes: Vec<_> = users.values().flatten().flatten().cloned().collect();
+    let stored = if changes.is_empty() {
+        Ok(true)
+    } else {
+        context.broker.change_accounts(AccountChange::SetPasswords(changes)).await
+    };
+    let results = users.into_iter().map(|(name, parsed)| {
+        let result = AlterUserScramCredentialsResult::default().with_user(name.to_owned().into());
+        let changed = parsed.and_then(|_| Ok(stored.clone().map(drop)?));
+        context.audit("AlterUserScramCredentials", &result.user, changed.as_ref().copied());
+        match changed {
+            Ok(()) => result,
+            Err(error) => {
+                result.with_error_code(error.code(accounts_code)).with_error_message(error.message())
+            }
+        }
+    });
+    AlterUserScramCredentialsResponseData::default().with_results(results.collect())
+}
+
+fn parse(name: &KafkaString, mechanism: i8) -> Result<(UserName, ScramMechanism), KafkaError> {
+    let name = UserName::new(name.as_str())
+        .map_err(|error| KafkaError::exactly(ErrorCode::UnacceptableCredential, error.to_string()))?;
     let unknown =
-        DescribeUserScramCredentialsResult::default().with_error_code(ErrorCode::ResourceNotFound.into());
-    let results = users.into_iter().map(|user| unknown.clone().with_user(user.name));
-    DescribeUserScramCredentialsResponseData::default().with_results(results.collect())
+        || KafkaError::exactly(ErrorCode::UnsupportedSaslMechanism, "use SCRAM-SHA-256 or SCRAM-SHA-512");
+    Ok((name, ScramMechanism::from_code(mechanism).ok_or_else(unknown)?))
+}
+
+fn deletion(
+    context: &KafkaContext,
+    deletion: &ScramCredentialDeletion,
+) -> Result<PasswordChange, KafkaError> {
+    let (name, mechanism) = parse(&deletion.name, deletion.mechanism)?;
+    if !context
+        .broker
+        .handle
+        .meta()
+        .accounts
+        .users
+        .get(&name)
+        .is_some_and(|user| user.credentials.contains_key(&mechanism))
+    {
+        return Err(KafkaError::exactly(
+            ErrorCode::ResourceNotFound,
+            format!("{name} has no password for {mechanism}"),
+        ));
+    }
+    Ok((name, mechanism, None))
+}
+
+fn upsertion(upsertion: &ScramCredentialUpsertion) -> Result<PasswordChange, KafkaError> {
+    let (name, mechanism) = parse(&upsertion.name, upsertion.mechanism)?;
+    let ScramCredentialUpsertion { salt, salted_password, .. } = upsertion;
+    let iterations = upsertion.iterations.cast_unsigned();
+    if !ScramCredential::ITERATIONS.contains(&iterations)
+        || !(1..=SALT_BYTES_MAX).contains(&salt.len())
+        || salted_password.is_empty()
+    {
+        let detail =
+            "a credential has 4,096 to 16,384 iterations, a salt of 1 to 1,024 bytes, and a salted password";
+        return Err(KafkaError::exactly(ErrorCode::UnacceptableCredential, detail));
+    }
+    Ok((name, mechanism, Some(scram::credential(mechanism, salted_password, salt, iterations))))
 }

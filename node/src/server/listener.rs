@@ -1,7 +1,9 @@
-//! Accepts the connections of one port, within its limit.
+//! Accepts the connections of some ports, within their common limits.
 
-use std::net::IpAddr;
+use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
@@ -28,10 +30,9 @@ const USE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const QUEUED_MAX: usize = 1024;
 
 pub(super) struct Listener {
-    socket: TcpListener,
+    sockets: Vec<(TcpListener, Senders)>,
     /// The value of the label `port` in metrics.
     port: &'static str,
-    senders: Senders,
     limits: Arc<PortLimits>,
     app: Arc<AppState>,
     phases: watch::Receiver<Phase>,
@@ -43,15 +44,11 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub fn new(socket: TcpListener, senders: Senders, app: Arc<AppState>) -> Self {
-        let port = match senders {
-            Senders::Clients => "client",
-            Senders::Administrators => "admin",
-        };
+    pub fn new(port: &'static str, sockets: Vec<(TcpListener, Senders)>, app: Arc<AppState>) -> Self {
         let limits = Arc::new(PortLimits::new(&app.service.config));
         let phases = app.service.phases.clone();
         let (states, idle) = (Vec::new(), Vec::new());
-        Self { socket, port, senders, limits, app, phases, states, idle, idle_since: None }
+        Self { sockets, port, limits, app, phases, states, idle, idle_since: None }
     }
 
     /// Serves connections until the server shuts down, then waits until they have ended. `in_use` is dropped once the
@@ -61,14 +58,12 @@ impl Listener {
         let mut phases = self.phases.clone();
         loop {
             let accepted = tokio::select! {
-                accepted = self.socket.accept() => accepted,
+                accepted = next_connection(&mut self.sockets) => accepted,
                 Some(_ended) = connections.join_next() => continue,
                 () = not_accepting(&mut phases) => break,
             };
             match accepted {
-                Ok((stream, remote)) => {
-                    self.accept(stream, remote.ip().to_canonical(), &mut connections, &router)
-                }
+                Ok(connection) => self.accept(connection, &mut connections, &router),
                 Err(error) => {
                     // Most likely the limit of open files.
                     tracing::warn!(%error, port = self.port, "cannot accept a connection");
@@ -79,12 +74,13 @@ impl Listener {
         }
         // The system would reset the connections that it has accepted already.
         for _ in 0..QUEUED_MAX {
-            let Some(Ok((stream, remote))) = unconstrained(self.socket.accept()).now_or_never() else {
+            let Some(Ok(connection)) = unconstrained(next_connection(&mut self.sockets)).now_or_never()
+            else {
                 break;
             };
-            self.accept(stream, remote.ip().to_canonical(), &mut connections, &router);
+            self.accept(connection, &mut connections, &router);
         }
-        drop(self.socket);
+        drop(self.sockets);
         tokio::select! {
             _unused = timeout(IDLE_BEFORE_CLOSE, none_expects_a_request(&self.states)) => {}
             () = closed(&mut phases) => {}
@@ -93,7 +89,12 @@ impl Listener {
         while connections.join_next().await.is_some() {}
     }
 
-    fn accept(&mut self, stream: TcpStream, remote: IpAddr, connections: &mut JoinSet<()>, router: &Router) {
+    fn accept(
+        &mut self,
+        (stream, remote, senders): Accepted,
+        connections: &mut JoinSet<()>,
+        router: &Router,
+    ) {
         let Ok(local) = stream.local_addr() else { return };
         // Responses are written at once, so Nagle's algorithm would only delay them.
         let _best_effort = stream.set_nodelay(true);
@@ -107,8 +108,12 @@ impl Listener {
                 self.states.retain(|state| state.strong_count() > 0);
             }
             self.states.push(Arc::downgrade(&state));
-            let (limits, senders) = (Arc::clone(&self.limits), self.senders);
-            let client = ClientConnection { state, limits, senders, remote };
+            let client = ClientConnection {
+                state,
+                limits: Arc::clone(&self.limits),
+                senders,
+                remote: remote.ip().to_canonical(),
+            };
             let (router, phases) = (router.clone(), self.phases.clone());
             let (app, port) = (Arc::clone(&self.app), self.port);
             let task = async move {
@@ -156,6 +161,20 @@ impl Listener {
         }
         false
     }
+}
+
+type Accepted = (TcpStream, SocketAddr, Senders);
+
+/// The ports take turns, so that a busy one cannot keep out the clients of another.
+async fn next_connection(sockets: &mut [(TcpListener, Senders)]) -> std::io::Result<Accepted> {
+    sockets.rotate_left(1);
+    poll_fn(|context| {
+        let mut polled = sockets.iter().map(|(socket, senders)| {
+            socket.poll_accept(context).map_ok(|(stream, remote)| (stream, remote, *senders))
+        });
+        polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    })
+    .await
 }
 
 /// Waits until each connection has ended, has a request in flight, or has been idle for [`IDLE_BEFORE_CLOSE`].

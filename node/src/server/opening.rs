@@ -41,7 +41,11 @@ impl Protocol {
 
 /// Completes the TLS handshake if there is one, and detects the protocol. `None` if the client is too slow, or if its
 /// handshake fails.
-pub(super) async fn open(socket: TcpStream, tls: Option<&TlsAcceptor>) -> Option<(Protocol, ReplayStream)> {
+pub(super) async fn open(
+    socket: TcpStream,
+    tls: Option<&TlsAcceptor>,
+    refused: impl FnOnce(&std::io::Error),
+) -> Option<(Protocol, ReplayStream)> {
     let deadline = Instant::now() + FIRST_BYTE_TIMEOUT;
     let mut socket = match tls {
         Some(tls) if is_tls(&socket, deadline).await? => {
@@ -50,6 +54,7 @@ pub(super) async fn open(socket: TcpStream, tls: Option<&TlsAcceptor>) -> Option
                 Ok(stream) => ClientSocket::Tls(Box::new(stream)),
                 Err(error) => {
                     tracing::debug!(%error, "TLS handshake failed");
+                    refused(&error);
                     return None;
                 }
             }

@@ -8,13 +8,13 @@ use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
 use hcube_broker::{Answer, Error, Reply, Request};
-use hcube_core::access::Quota;
+use hcube_core::access::{Action, Quota, Resource};
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::rebalancer::lacks_majority;
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::Name;
 
-use super::access::caller::{Caller, TopicAccess};
+use super::access::caller::Caller;
 use super::cluster::cluster_view::ClusterView;
 use super::error::{self, RequestKind};
 use super::limits::memory::MemoryBudget;
@@ -243,17 +243,22 @@ impl BrokerClient {
         Some(Problem::new(Code::MajorityLost, detail).with("slot", slot.0).retry_after_ms(RECOVERY_RETRY_MS))
     }
 
+    /// See [`Caller::authorize`].
+    pub fn authorize(&self, action: Action, resource: Resource<'_>) -> Result<(), Problem> {
+        self.caller.authorize(&self.handle.meta(), action, resource).map(drop)
+    }
+
     /// The name under which a consumer group of the client is stored, see [`Caller::group_name`].
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`.
-    pub fn group_name(&self, topic: &Topic, name: &Name) -> Result<Name, Problem> {
-        self.caller.group_name(&self.handle.meta().access, topic, name)
+    pub fn group_name(&self, topic: &Topic, name: &Name, action: Action) -> Result<Name, Problem> {
+        self.caller.group_name(&self.handle.meta(), topic, name, action)
     }
 
     /// The name of a stored consumer group for the client, see [`Caller::own_group_name`].
     pub fn own_group_name(&self, topic: &Topic, stored: &Name) -> Option<Name> {
-        self.caller.own_group_name(&self.handle.meta().access, topic, stored)
+        self.caller.own_group_name(&self.handle.meta(), topic, stored)
     }
 
     /// The name under which a publisher of the client is registered, see [`Caller::registered_name`].
@@ -261,7 +266,7 @@ impl BrokerClient {
     /// # Errors
     /// `invalid-name`, `forbidden`.
     pub fn registered_name(&self, name: &Name) -> Result<Name, Problem> {
-        self.caller.registered_name(&self.handle.meta().access, name)
+        self.caller.registered_name(&self.handle.meta(), name)
     }
 
     /// The client's tenant and its limits. `None` without a tenant.
@@ -271,7 +276,7 @@ impl BrokerClient {
     }
 
     /// Waits until the client may no longer use the topic, and returns the reason.
-    pub async fn revoked(&self, access: TopicAccess, topic: &Topic) -> Problem {
+    pub async fn revoked(&self, access: Action, topic: &Topic) -> Problem {
         self.caller.revoked(&self.handle, access, topic).await
     }
 

@@ -14,6 +14,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, answer, ask};
 use hcube_broker::{Answer, Request};
+use hcube_core::access::Action;
 use hcube_core::consumer_group::{ConsumerGroup, GroupSettings};
 use hcube_core::ids::Vertex;
 use hcube_core::meta::Topic;
@@ -40,6 +41,25 @@ pub(crate) struct GroupClient {
     pub is_new: bool,
 }
 
+/// What a request does with a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GroupUse {
+    Inspect,
+    Change,
+    ChangeOrCreate,
+}
+
+impl GroupUse {
+    /// The rights on the topic and on the group.
+    fn actions(self) -> (Action, Action) {
+        if self == Self::Inspect {
+            (Action::DescribeOffsets, Action::Describe)
+        } else {
+            (SUBSCRIBE, Action::Read)
+        }
+    }
+}
+
 /// The answer to [`Request::Consume`].
 #[derive(Debug)]
 struct Consumed {
@@ -62,7 +82,7 @@ impl GroupClient {
         Some(Arc::new(Self { broker: broker.clone(), topic, group, name: name.clone(), is_new }))
     }
 
-    /// Finds a group in this peer's metadata or at the metadata leader. With `create`, creates it if it does not exist.
+    /// Finds a group in this peer's metadata or at the metadata leader.
     ///
     /// # Errors
     /// `unknown-topic`, `unknown-group`, `forbidden`.
@@ -70,18 +90,23 @@ impl GroupClient {
         broker: &BrokerClient,
         topic: &Name,
         name: &Name,
-        create: bool,
+        purpose: GroupUse,
     ) -> Result<Arc<Self>, Problem> {
-        let known = broker.topic(topic, SUBSCRIBE).await?;
-        let stored = broker.group_name(&known, name)?;
+        let (on_topic, on_group) = purpose.actions();
+        let known = broker.topic(topic, on_topic).await?;
+        let stored = broker.group_name(&known, name, on_group)?;
         if let Some(client) = Self::new(broker, known, &stored, name, false) {
             return Ok(client);
         }
-        let current = broker.fetch_topic(topic, SUBSCRIBE).await?;
+        let current = broker.fetch_topic(topic, on_topic).await?;
         if let Some(client) = Self::new(broker, Arc::clone(&current), &stored, name, false) {
             return Ok(client);
         }
-        let created = if create { Some(put_settings(broker, &current, &stored, None).await?) } else { None };
+        let created = if purpose == GroupUse::ChangeOrCreate {
+            Some(put_settings(broker, &current, &stored, None).await?)
+        } else {
+            None
+        };
         created.and_then(|topic| Self::new(broker, topic, &stored, name, true)).ok_or_else(|| {
             Problem::new(Code::UnknownGroup, format!("topic {topic} has no consumer group {name}"))
         })
@@ -101,7 +126,35 @@ impl GroupClient {
     where
         F: Future<Output = Result<T, Problem>>,
     {
-        let client = Self::find(broker, topic, name, create).await?;
+        let purpose = if create { GroupUse::ChangeOrCreate } else { GroupUse::Change };
+        Self::run(broker, topic, name, purpose, operation).await
+    }
+
+    /// Like [`Self::with`], for an operation that changes nothing and reads no messages.
+    pub async fn inspect<T, F>(
+        broker: &BrokerClient,
+        topic: &Name,
+        name: &Name,
+        operation: impl Fn(Arc<Self>) -> F,
+    ) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, Problem>>,
+    {
+        Self::run(broker, topic, name, GroupUse::Inspect, operation).await
+    }
+
+    async fn run<T, F>(
+        broker: &BrokerClient,
+        topic: &Name,
+        name: &Name,
+        purpose: GroupUse,
+        operation: impl Fn(Arc<Self>) -> F,
+    ) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, Problem>>,
+    {
+        let (on_topic, on_group) = purpose.actions();
+        let client = Self::find(broker, topic, name, purpose).await?;
         let before = (client.group.id, client.topic.version);
         let problem = match operation(client).await {
             Err(problem)
@@ -115,10 +168,10 @@ impl GroupClient {
             result => return result,
         };
         // This peer may still have the deleted group or topic in its metadata, or miss new partitions.
-        let current = broker.fetch_topic(topic, SUBSCRIBE).await?;
-        let stored = broker.group_name(&current, name)?;
+        let current = broker.fetch_topic(topic, on_topic).await?;
+        let stored = broker.group_name(&current, name, on_group)?;
         let client = match Self::new(broker, Arc::clone(&current), &stored, name, false) {
-            None if create => {
+            None if purpose == GroupUse::ChangeOrCreate => {
                 let topic = put_settings(broker, &current, &stored, None).await?;
                 Self::new(broker, topic, &stored, name, true)
             }

@@ -19,6 +19,7 @@ use hcube_coordinator::entry::{Commit, commit_records, committed_partitions};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupView, MemberRef, decode};
+use hcube_core::access::Action;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, TopicId, Vertex};
 use hcube_core::meta::Topic;
@@ -81,6 +82,24 @@ fn response_bytes(response: &GroupResponse, encoded_bytes: usize) -> usize {
     }
 }
 
+/// The right on its group that a request needs.
+pub(crate) fn action_of(request: &GroupRequest) -> Action {
+    use GroupRequest as R;
+    match request {
+        R::Offsets(_) | R::Describe | R::List { .. } => Action::Describe,
+        R::Delete | R::DeleteOffsets(_) | R::DeleteTopic(_) => Action::Delete,
+        R::ReserveId
+        | R::Join { .. }
+        | R::AwaitJoin
+        | R::Sync(_)
+        | R::ClassicHeartbeat
+        | R::Leave(_)
+        | R::ConsumerHeartbeat(_)
+        | R::Commit(_)
+        | R::CheckCommit(_) => Action::Read,
+    }
+}
+
 /// A commit that follows all earlier ones of this process.
 pub(crate) fn new_commit(topic: &Topic, offset: i64, metadata: String) -> Commit {
     static PROCESS: LazyLock<u32> = LazyLock::new(rand::random);
@@ -94,15 +113,13 @@ pub(crate) fn new_commit(topic: &Topic, offset: i64, metadata: String) -> Commit
 }
 
 impl BrokerClient {
-    /// The client's group with this name. Clients without a scope may use all topics, and name others' groups as `SCOPE..NAME`.
+    /// The group with this name, if the client may do this with it.
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`.
-    pub fn kafka_group(&self, name: &str) -> Result<GroupId, Problem> {
+    pub fn kafka_group(&self, name: &str, action: Action) -> Result<GroupId, Problem> {
         let meta = self.handle.meta();
-        let scope = self.caller.scope(&meta.access)?;
-        let group =
-            scope.map_or_else(|| GroupId::parse(name), |scope| GroupId { scope, name: name.to_owned() });
+        let group = self.caller.kafka_group(&meta, name, action)?;
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             let detail = format!("the name of a consumer group has 1 to {NAME_BYTES_MAX} bytes");
             return Err(Problem::new(Code::InvalidName, detail));
@@ -140,7 +157,8 @@ impl BrokerClient {
         members: u32,
         request: GroupRequest,
     ) -> Result<(), Problem> {
-        let call = self.group_call(self.kafka_group(name)?, MemberRef::default(), request);
+        let call =
+            self.group_call(self.kafka_group(name, action_of(&request))?, MemberRef::default(), request);
         match self.coordinate(&call).await {
             Err(CoordinatorError::Group(GroupError::NotEmpty | GroupError::UnknownMember)) => {
                 let detail = format!(
@@ -164,7 +182,11 @@ impl BrokerClient {
         }
         self.memory.check()?;
         let BrokerReply { answer, path } = self.request(request).await?;
-        let response = decode(&answer)?;
+        let mut response = decode(&answer)?;
+        if let GroupResponse::Groups(groups) = &mut response {
+            let meta = self.handle.meta();
+            groups.retain_mut(|group| self.caller.restrict_view(&meta, group));
+        }
         if let Answer::Coordinated(body) = &answer {
             self.memory.add(response_bytes(&response, body.len()))?;
         }
@@ -195,13 +217,12 @@ impl BrokerClient {
     ) -> Result<Vec<(String, GroupView)>, CoordinatorError> {
         let view = self.view();
         // Without the topic, no Kafka client has used a group yet.
-        let (Some(topic), Ok(scope)) =
-            (view.meta.topic(&kafka_groups_topic()), self.caller.scope(&view.meta.access))
-        else {
-            return Ok(Vec::new());
-        };
-        let is_scoped = scope.is_some();
-        let group = GroupId { scope: scope.unwrap_or_default(), name: String::new() };
+        let Some(topic) = view.meta.topic(&kafka_groups_topic()) else { return Ok(Vec::new()) };
+        let names = self.caller.group_names(&view.meta);
+        let group =
+            GroupId { scope: if names.observes { "" } else { names.scope }.to_owned(), name: String::new() };
+        // Its topics decide whether an observer sees a group.
+        let has_partitions = has_partitions || self.caller.only_observes(&group.scope);
         let call = self.group_call(group, MemberRef::default(), GroupRequest::List { has_partitions });
         let leads = |partition| {
             let status = view.status.shards.get(&slot_of(&topic.name, partition, view.meta.slots).into());
@@ -210,9 +231,8 @@ impl BrokerClient {
         let partitions = partitions.filter(|partition| !is_local || leads(*partition));
         let lists = try_join_all(partitions.map(|partition| self.coordinate_in(partition, &call))).await?;
         let groups = lists.into_iter().flat_map(|(response, _)| response.into_groups());
-        Ok(groups
-            .map(|group| (if is_scoped { group.id.name.clone() } else { group.id.to_string() }, group))
-            .collect())
+        let groups = groups.filter(|group| self.caller.may_list(&view.meta, &group.id));
+        Ok(groups.filter_map(|group| Some((names.show(&group.id.scope, &group.id.name)?, group))).collect())
     }
 
     /// The peer that coordinates the groups of a partition. It has confirmed that with a majority.

@@ -9,7 +9,7 @@ use hcube_api::topics::{MessageBytes, NewTopic, Partitions, TopicPatch};
 use hcube_api::{Code, Problem};
 use hcube_broker::Error;
 use hcube_broker::request::{Ask, TopicInfo, ask};
-use hcube_core::access::{TargetTopic, Verb};
+use hcube_core::access::{Action, Resource, TargetTopic};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::settings::{
@@ -20,7 +20,6 @@ use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use self::topic_settings::{TopicSettings, set_partitioner};
-use super::access::caller::TopicAccess;
 use super::broker::{BrokerClient, BrokerReply, FailedRequest};
 use super::error::{RequestKind, may_be_stale_topic, needs_level, not_ready, unknown_topic};
 
@@ -39,11 +38,11 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `unknown-topic`, `forbidden`, or the problem of the request to the metadata leader.
-    pub async fn topic(&self, name: &Name, access: TopicAccess) -> Result<Arc<Topic>, Problem> {
+    pub async fn topic(&self, name: &Name, access: Action) -> Result<Arc<Topic>, Problem> {
         let meta = self.handle.meta();
         match meta.topic(name) {
             Some(topic) => {
-                self.caller.check(&meta.access, access, meta.target_topic(name))?;
+                self.caller.check(&meta, access, name)?;
                 Ok(Arc::clone(topic))
             }
             None => self.fetch_topic(name, access).await,
@@ -54,18 +53,18 @@ impl BrokerClient {
     ///
     /// # Errors
     /// Those of [`Self::topic`].
-    pub async fn fetch_topic(&self, name: &Name, access: TopicAccess) -> Result<Arc<Topic>, Problem> {
+    pub async fn fetch_topic(&self, name: &Name, access: Action) -> Result<Arc<Topic>, Problem> {
         let found = self.request(ask::FindTopic { name: name.clone() }).await;
-        let rules = &self.handle.meta().access;
+
         match found.map(|found| found.answer) {
             Ok(info) => {
                 let topic = Arc::new(Topic::from(info));
-                self.caller.check(rules, access, TargetTopic { name, owner: Some(&topic.owner) })?;
+                self.authorize(access, Resource::Topic(TargetTopic { name, owner: Some(&topic.owner) }))?;
                 Ok(topic)
             }
             Err(problem) if problem.code == Code::UnknownTopic => {
                 // Clients without rights must not find out which topics exist.
-                self.caller.check(rules, access, TargetTopic { name, owner: None })?;
+                self.authorize(access, Resource::Topic(TargetTopic { name, owner: None }))?;
                 Err(unknown_topic(name))
             }
             Err(problem) => Err(problem),
@@ -83,7 +82,7 @@ impl BrokerClient {
     pub async fn with_topic<T, F>(
         &self,
         name: &Name,
-        access: TopicAccess,
+        access: Action,
         operation: impl Fn(Arc<Topic>) -> F,
     ) -> Result<T, Problem>
     where
@@ -164,9 +163,8 @@ impl BrokerClient {
         StoredSettings { retention, mut annotations }: StoredSettings,
     ) -> Result<ChangedTopic, Problem> {
         let meta = self.handle.meta();
-        let create = TopicAccess::Use(Verb::Create);
-        let default_owner = self.caller.check(&meta.access, create, meta.target_topic(name))?;
-        let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(owner)? };
+        let default_owner = self.caller.check(&meta, Action::Create, name)?;
+        let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(&meta, owner)? };
         check_annotations(name, &annotations, meta.feature_level)?;
         if annotations.contains_key(COMPACTED) && meta.feature_level >= feature::SCATTERED_KEYS {
             annotations.insert(KEYS_AT_HOME.to_owned(), "true".to_owned());
@@ -192,7 +190,7 @@ impl BrokerClient {
     pub async fn topic_with_settings(
         &self,
         name: &Name,
-        access: TopicAccess,
+        access: Action,
     ) -> Result<(Arc<Topic>, StoredSettings), Problem> {
         let topic = self.fetch_topic(name, access).await?;
         self.wait_applied(|meta| meta.topics_version() >= topic.version).await;
@@ -217,8 +215,9 @@ impl BrokerClient {
         edit: impl Fn(&Topic, StoredSettings) -> Result<StoredSettings, Problem>,
     ) -> Result<ChangedTopic, Problem> {
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
+        let action = if partitions > 0 { Action::Alter } else { Action::AlterConfigs };
         loop {
-            let (topic, before) = self.topic_with_settings(name, TopicAccess::Use(Verb::Create)).await?;
+            let (topic, before) = self.topic_with_settings(name, action).await?;
             let mut after = edit(&topic, before.clone())?;
             if partitions > topic.partitions
                 || after.annotations.get(PARTITIONER) != before.annotations.get(PARTITIONER)
@@ -340,7 +339,7 @@ impl BrokerClient {
         let delete = |topic: Arc<Topic>| async move {
             self.request(ask::DeleteTopic { name: topic.name.clone(), id: topic.id }).await
         };
-        let reply = self.with_topic(name, TopicAccess::Use(Verb::Delete), delete).await;
+        let reply = self.with_topic(name, Action::Delete, delete).await;
         let changed = changed_topic(reply.map_err(|problem| with_name(problem, name))?);
         let topic = &changed.topic;
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;

@@ -13,14 +13,14 @@ use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, 
 use hcube_broker::transaction::{
     ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionalId,
 };
-use hcube_coordinator::id::GroupId;
+use hcube_core::access::{Action, Resource};
 use hcube_core::feature;
 use hcube_core::ids::{Slot, Vertex};
 use hcube_core::meta::settings::TRANSACTIONAL;
 use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
 
-use super::access::caller::{Caller, PUBLISH, TopicAccess};
+use super::access::caller::{Caller, PUBLISH};
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::error::needs_level;
 
@@ -33,11 +33,11 @@ impl BrokerClient {
         self.handle.meta().feature_level >= feature::TRANSACTIONS
     }
 
-    /// The client's transactional ID with this name. Clients without a scope name those of others as `SCOPE..NAME`, like groups.
+    /// The transactional ID with this name, if the client may do this with it.
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`; `not-ready` during an upgrade.
-    pub fn transactional_id(&self, name: &str) -> Result<TransactionalId, Problem> {
+    pub fn transactional_id(&self, name: &str, action: Action) -> Result<TransactionalId, Problem> {
         if !self.has_transactions() {
             return Err(super::error::not_ready(&needs_level("a transaction", feature::TRANSACTIONS).detail));
         }
@@ -47,8 +47,7 @@ impl BrokerClient {
                 format!("a transactional ID has 1 to {ID_BYTES_MAX} bytes"),
             ));
         }
-        let GroupId { scope, name } = self.kafka_group(name)?;
-        Ok(TransactionalId { scope, name })
+        self.caller.transactional_id(&self.handle.meta(), name, action)
     }
 
     pub fn participant(&self, topic: &Topic, partition: u16) -> Participant {
@@ -65,7 +64,10 @@ impl BrokerClient {
         id: &TransactionalId,
         change: TransactionChange,
     ) -> Result<TransactionAnswer, Problem> {
-        if self.caller.tenant().is_some() && !matches!(change, TransactionChange::Join { .. }) {
+        if self.caller.tenant().is_some()
+            && !self.caller.is_user()
+            && !matches!(change, TransactionChange::Join { .. })
+        {
             self.check_may_end(id).await?;
         }
         Ok(self.request(ask::Transact { id: id.clone(), change }).await?.answer)
@@ -76,7 +78,7 @@ impl BrokerClient {
     /// # Errors
     /// Those of [`Self::transactional_id`] and [`Self::transact`].
     pub async fn abort_transaction(&self, name: &str) -> Result<bool, Problem> {
-        let id = self.transactional_id(name)?;
+        let id = self.transactional_id(name, Action::Write)?;
         let (state, _) = self.describe_transactional_id(id.clone()).await?;
         let open = state.and_then(|state| state.transaction).filter(|open| open.commits.is_none());
         let Some(CoordinatedTransaction { serial, .. }) = open else { return Ok(false) };
@@ -95,9 +97,7 @@ impl BrokerClient {
             .flat_map(|open| &open.participants)
             .filter_map(|one| meta.topic_by_id(one.partition.0));
         let mut topics = topics.filter(|topic| topic.name.as_str() != KAFKA_GROUPS);
-        topics.try_for_each(|topic| {
-            self.caller.check(&meta.access, PUBLISH, meta.target_topic(&topic.name)).map(drop)
-        })
+        topics.try_for_each(|topic| self.caller.check(&meta, PUBLISH, &topic.name).map(drop))
     }
 
     /// The state of an ID, and the vertex of its coordinator.
@@ -121,7 +121,12 @@ impl BrokerClient {
         mut slots: Vec<Slot>,
         has_idle: bool,
     ) -> Result<(Vec<(String, TransactionalIdState)>, Vec<Slot>), Problem> {
-        let scope = &self.caller.scope(&self.handle.meta().access)?;
+        let meta = self.handle.meta();
+        let names = self.caller.id_names(&meta);
+        if !names.observes {
+            self.authorize(Action::Register, Resource::Cluster)?;
+        }
+        let scope = &(!names.observes).then(|| names.scope.to_owned());
         slots.retain(|_| self.has_transactions());
         let list = |slot| async move {
             (slot, self.request_list(ask::ListTransactions { slot, scope: scope.clone(), has_idle }).await)
@@ -133,13 +138,32 @@ impl BrokerClient {
                 silent.push(slot);
                 continue;
             };
+            let ids = ids.into_iter().filter_map(|(id, state)| {
+                Some((names.show(&id.scope, &id.name)?, self.observed(&id, state)?))
+            });
             all.extend(
-                ids.into_iter()
-                    .map(|(id, state)| (if scope.is_some() { id.name } else { id.to_string() }, state)),
+                ids.filter(|(name, _)| self.caller.transactional_id(&meta, name, Action::Describe).is_ok()),
             );
         }
         self.memory.check()?;
         Ok((all, silent))
+    }
+
+    /// The state of an ID for the client. Of other owners, it only sees transactions in the topics that it observes.
+    pub fn observed(
+        &self,
+        id: &TransactionalId,
+        mut state: TransactionalIdState,
+    ) -> Option<TransactionalIdState> {
+        if self.caller.only_observes(&id.scope) {
+            let meta = self.handle.meta();
+            let participants = &mut state.transaction.as_mut()?.participants;
+            participants.retain(|one| self.caller.observes_topic(&meta, one.partition.0));
+            if participants.is_empty() {
+                return None;
+            }
+        }
+        Some(state)
     }
 
     /// The partitions of a transaction in the topics that the client may see.
@@ -148,8 +172,7 @@ impl BrokerClient {
         let mut topics: BTreeMap<Name, Vec<u16>> = BTreeMap::new();
         for Participant { partition: (topic, partition), .. } in &transaction.participants {
             let Some(topic) = meta.topic_by_id(*topic) else { continue };
-            if self.caller.check(&meta.access, TopicAccess::Describe, meta.target_topic(&topic.name)).is_ok()
-            {
+            if self.caller.check(&meta, Action::Describe, &topic.name).is_ok() {
                 topics.entry(topic.name.clone()).or_default().push(*partition);
             }
         }

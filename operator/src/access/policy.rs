@@ -1,11 +1,12 @@
 //! Converts the HypercubeGrants of a Hypercube to the access rules of its peers. Pure.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use hcube_api::access::AccessPolicy;
-use hcube_core::access::{AdmittedNamespaces, Grant, GrantName, Grantee, Quota, Quotas, TopicPattern};
+use hcube_api::accounts::PolicyDefinition;
+use hcube_core::access::{AdmittedNamespaces, Grant, GrantName, Grantee, Quota, Quotas, Right, TopicPattern};
 use hcube_crd::hypercube::{NamespaceQuota, QuotaSettings};
 use hcube_crd::{HypercubeGrant, HypercubeGrantSpec};
 
@@ -24,7 +25,7 @@ pub(super) fn build(
     namespaces: AdmittedNamespaces,
     quotas: &QuotaSettings,
     grants: &[Arc<HypercubeGrant>],
-) -> (AccessPolicy, Vec<GrantOutcome>) {
+) -> (PolicyDefinition, Vec<GrantOutcome>) {
     let mut budget = GrantBudget { home: &names.namespace, total: 0, by_namespace: HashMap::new() };
     let mut order: Vec<usize> = (0..grants.len()).collect();
     // Grants of the Hypercube's own namespace come first, then the oldest ones. A new grant never displaces another
@@ -34,11 +35,13 @@ pub(super) fn build(
         let created = meta.creation_timestamp.as_ref().map(|created| created.0);
         (Reverse(meta.namespace.as_ref() == Some(&names.namespace)), created, meta.uid.clone())
     });
+    let mut observing = BTreeSet::new();
     let mut accepted = BTreeMap::new();
     let mut outcomes = vec![GrantOutcome::Applied; grants.len()];
     for index in order {
         match convert(names, &namespaces, &grants[index]) {
             Ok((name, grant)) if budget.take(&name, &grant) => {
+                observing.extend(grants[index].spec.verbs.contains(&Right::Observe).then(|| name.clone()));
                 accepted.insert(name, grant);
             }
             Ok(_) => {
@@ -50,7 +53,7 @@ pub(super) fn build(
         }
     }
     let quotas = convert_quotas(&names.namespace, quotas);
-    (AccessPolicy { namespaces, grants: accepted, quotas }, outcomes)
+    (PolicyDefinition::new(AccessPolicy { namespaces, grants: accepted, quotas }, observing), outcomes)
 }
 
 /// Converts the quotas. The peers use an empty name for the namespace of the Hypercube.
@@ -102,7 +105,7 @@ fn rights(spec: &HypercubeGrantSpec) -> Result<Grant, String> {
         spec.to.iter().map(|subject| subject.identity().unwrap_or_default().parse()).collect();
     Ok(Grant {
         topics: topics.map_err(|error| error.to_string())?,
-        verbs: spec.verbs.iter().copied().collect(),
+        verbs: spec.verbs.iter().filter_map(|right| right.verb()).collect(),
         to: to.map_err(|error| error.to_string())?,
     })
 }

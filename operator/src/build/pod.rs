@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use hcube_crd::Amount;
-use hcube_crd::hypercube::{Resources, ends_in_number};
+use hcube_crd::hypercube::{PlaintextListener, Resources, ends_in_number};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EnvVar, EnvVarSource, HTTPGetAction, LocalObjectReference,
     ObjectFieldSelector, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, ResourceRequirements,
@@ -15,9 +15,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::json;
 
-use super::volumes::{self, CERTIFICATE_PATH, SECRETS_PATH};
+use super::volumes::{self, CERTIFICATE_PATH, SECRETS_PATH, USERS_CA_PATH};
 use super::{BuildInput, selector};
-use crate::names::{ADMIN_PORT, CLIENT_PORT, FEATURE_LEVEL_ENV, ObjectNames, PEER_PORT, SECRETS_ANNOTATION};
+use crate::names::{
+    ADMIN_PORT, CLIENT_PORT, FEATURE_LEVEL_ENV, KAFKA_CERTIFICATES_PORT, KAFKA_PLAINTEXT_PORT, ObjectNames,
+    PEER_PORT, SECRETS_ANNOTATION,
+};
 use crate::secrets;
 
 /// A user id that no user of the host has.
@@ -106,7 +109,7 @@ fn topology_spread(input: BuildInput<'_>) -> Vec<TopologySpreadConstraint> {
 }
 
 fn container(input: BuildInput<'_>) -> Container {
-    let port = |name: &str, port: u16| ContainerPort {
+    let port = |(name, port): (&str, u16)| ContainerPort {
         name: Some(name.to_owned()),
         container_port: port.into(),
         protocol: Some("TCP".into()),
@@ -117,7 +120,7 @@ fn container(input: BuildInput<'_>) -> Container {
         image: Some(super::image(input).to_owned()),
         image_pull_policy: input.spec.image_pull_policy.clone(),
         env: Some(environment(input)),
-        ports: Some(vec![port("client", CLIENT_PORT), port("peer", PEER_PORT), port("admin", ADMIN_PORT)]),
+        ports: Some(super::network::ports(input).map(port).collect()),
         // Liveness does not depend on other peers.
         liveness_probe: Some(probe("/healthz", 10, 6)),
         // A peer stays ready once it has joined and caught up. A lost majority therefore does not empty the Service.
@@ -241,6 +244,17 @@ fn environment(input: BuildInput<'_>) -> Vec<EnvVar> {
         // Sorted, so that a new order does not restart the peers.
         let origins: BTreeSet<&str> = input.spec.access.allowed_origins.iter().map(String::as_str).collect();
         variables.push(variable("HCUBE_ALLOWED_ORIGINS", Vec::from_iter(origins).join(",")));
+    }
+    if input.spec.access.users_ca_secret().is_some() {
+        variables.push(variable("HCUBE_KAFKA_CERTIFICATES_PORT", KAFKA_CERTIFICATES_PORT.to_string()));
+        variables.push(variable(
+            "HCUBE_KAFKA_CLIENT_CA",
+            format!("{USERS_CA_PATH}/{}", secrets::CA_CERTIFICATE_KEY),
+        ));
+    }
+    if let Some(mode) = input.spec.access.plaintext() {
+        variables.push(variable("HCUBE_KAFKA_PLAINTEXT_PORT", KAFKA_PLAINTEXT_PORT.to_string()));
+        variables.push(variable("HCUBE_KAFKA_ANONYMOUS", (mode == PlaintextListener::Anonymous).to_string()));
     }
     if input.spec.access.console == Some(false) {
         variables.push(variable("HCUBE_NO_CONSOLE", "true".into()));

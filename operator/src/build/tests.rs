@@ -198,3 +198,36 @@ fn digest_changes_only_with_the_object() {
     assert_eq!(digest(json!({})), digest(json!({})));
     assert_ne!(digest(json!({})), digest(json!({"image": "other"})));
 }
+
+#[test]
+fn the_port_without_tls_never_leaves_the_cluster() {
+    let access =
+        json!({"kafkaListeners": {"certificates": {"caSecretName": "clients-ca"}, "plaintext": "Login"}});
+    let ports = |service: &Value| {
+        Value::from_iter(service["spec"]["ports"].as_array().unwrap().iter().map(|port| port["port"].clone()))
+    };
+    for (kind, expected) in [
+        ("ClusterIP", json!([8000, 9093, 9092])),
+        ("LoadBalancer", json!([8000, 9093])),
+        ("NodePort", json!([8000])),
+    ] {
+        let objects = build(json!({"access": access, "service": {"type": kind}}));
+        assert_eq!(
+            [ports(&objects[1]), ports(&objects[2])],
+            [json!([8000, 8100, 8200, 9093, 9092]), expected],
+            "{kind}"
+        );
+    }
+    let outside = json!({"ipBlock": {"cidr": "192.0.2.0/24"}});
+    let pods = json!({"podSelector": {}});
+    for (clients, expected) in [
+        (json!([]), Some(json!([{"namespaceSelector": {}}]))),
+        (json!([outside, pods]), Some(json!([pods]))),
+        (json!([outside]), None),
+    ] {
+        let objects = build(json!({"access": access, "networkPolicy": {"clients": clients}}));
+        let rules = find(&objects, "NetworkPolicy")["spec"]["ingress"].as_array().unwrap();
+        let rule = rules.iter().find(|rule| rule["ports"].to_string().contains("kafka-plain"));
+        assert_eq!(rule.map(|rule| rule["from"].clone()), expected);
+    }
+}

@@ -11,6 +11,7 @@ use crate::secrets;
 
 pub(super) const SECRETS_PATH: &str = "/secrets";
 pub(super) const CERTIFICATE_PATH: &str = "/certificate";
+pub(super) const USERS_CA_PATH: &str = "/users-ca";
 /// Where clients of the Kubernetes API expect token, certificate authority and namespace.
 const API_ACCESS_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Lifetime of the token for the Kubernetes API.
@@ -26,6 +27,18 @@ pub(super) fn volumes(input: BuildInput<'_>) -> Vec<Volume> {
             // Without the Secret, the peers use their own certificates until it exists.
             optional: Some(true),
             ..SecretVolumeSource::default()
+        }),
+        ..Volume::default()
+    }));
+    volumes.extend(input.spec.access.users_ca_secret().map(|name| Volume {
+        name: "users-ca".into(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(name.to_owned()),
+            default_mode: Some(0o400),
+            // The Secret may also have the key of the authority.
+            items: Some(vec![item(secrets::CA_CERTIFICATE_KEY, secrets::CA_CERTIFICATE_KEY)]),
+            // Without it, only the users with certificates are refused.
+            optional: Some(true),
         }),
         ..Volume::default()
     }));
@@ -47,6 +60,7 @@ pub(super) fn mounts(input: BuildInput<'_>) -> Vec<VolumeMount> {
     if input.spec.tls.secret_name.is_some() {
         mounts.push(read_only("certificate", CERTIFICATE_PATH));
     }
+    mounts.extend(input.spec.access.users_ca_secret().map(|_| read_only("users-ca", USERS_CA_PATH)));
     mounts
 }
 

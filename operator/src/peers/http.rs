@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hcube_api::Code;
-use hcube_api::access::AccessPolicy;
+use hcube_api::accounts::PolicyDefinition;
 use hcube_api::admin::{Members, PeerIdentity, PodDiagnosis};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
@@ -126,17 +126,25 @@ impl PeerClient for HttpPeerClient {
         with_client(peer, CHANGE_TIMEOUT, send).boxed()
     }
 
-    fn access_policy<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<AccessPolicy, Error>> {
-        let read = |admin: Admin| async move { admin.access_rules().await.map(|rules| rules.policy) }.boxed();
+    fn access_policy<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<PolicyDefinition, Error>> {
+        let read = |admin: Admin| {
+            async move {
+                admin
+                    .access_details()
+                    .await
+                    .map(|all| PolicyDefinition::new(all.rules.policy, all.observing_grants))
+            }
+            .boxed()
+        };
         with_admin(peer, READ_TIMEOUT, read).boxed()
     }
 
     fn set_access_policy<'a>(
         &'a self,
         peer: &'a PeerEndpoint,
-        policy: &'a AccessPolicy,
+        policy: &'a PolicyDefinition,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        let send = move |admin: Admin| async move { admin.set_access_policy(policy).await.map(drop) }.boxed();
+        let send = move |admin: Admin| async move { admin.define_policy(policy).await.map(drop) }.boxed();
         with_admin(peer, CHANGE_TIMEOUT, send).boxed()
     }
 }

@@ -11,6 +11,7 @@ mod invalid_resources;
 mod kafka;
 mod kafka_groups;
 mod kafka_producers;
+mod kafka_users;
 mod kubectl_wait;
 mod lost_pods;
 mod minikube;

@@ -22,6 +22,7 @@ mod manifests;
 mod membership;
 mod network_partitions;
 mod one_machine;
+mod owners;
 mod paused_processes;
 mod readme;
 mod security;

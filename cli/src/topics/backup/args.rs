@@ -18,6 +18,9 @@ pub struct BackupArgs {
     /// Topics; a `*` at the end stands for any text
     #[arg(long, alias = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',', default_value = "*", value_parser = item::<TopicPattern>)]
     pub topics: Vec<TopicPattern>,
+    /// Leave out the consumer groups that this token cannot see, instead of failing
+    #[arg(long)]
+    pub own_groups: bool,
 }
 
 const BACKUP_EXAMPLES: &str = "\
@@ -41,6 +44,9 @@ pub struct RestoreArgs {
     /// Only check the files and list the topics; needs no hypercube
     #[arg(long, aliases = ["verify", "list", "dry-run"])]
     pub check: bool,
+    /// Leave out the consumer groups that this token cannot restore, instead of failing
+    #[arg(long)]
+    pub own_groups: bool,
 }
 
 /// Refuses the subcommands that other tools have, because they would become the name of the directory.

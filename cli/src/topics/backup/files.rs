@@ -24,7 +24,9 @@ use indicatif::ProgressBar;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::topics::owners::OwnNames;
 use crate::topics::transfer::ReadPartition;
+use crate::topics::transfer::groups::rename_groups;
 
 const MANIFEST: &str = "manifest.json";
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -34,6 +36,8 @@ const TOPICS: &str = "topics";
 const FORMAT: u32 = 1;
 /// With topics that have holes, whose groups older commands would move to the wrong message.
 const FORMAT_WITH_HOLES: u32 = 2;
+/// With groups that a client with a scope has saved. Older commands of that client would add the scope twice.
+const FORMAT_WITH_OWNERS: u32 = 3;
 
 /// Content of `manifest.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +47,12 @@ pub struct Manifest {
     /// When the backup began, in RFC 3339 format.
     pub time: String,
     pub messages: u64,
+    /// Whether the names of groups include their owners. In older backups, those of the backup's own token do not.
+    #[serde(default)]
+    pub has_owners: bool,
+    /// The topics whose groups of other owners were left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks_groups: Vec<Name>,
     pub topics: Vec<TopicBackup>,
 }
 
@@ -50,7 +60,26 @@ impl Manifest {
     pub fn new(time: String, topics: Vec<TopicBackup>) -> Self {
         let messages = topics.iter().map(TopicBackup::messages).sum();
         let format = if topics.iter().any(TopicBackup::may_have_holes) { FORMAT_WITH_HOLES } else { FORMAT };
-        Self { format, hcube_version: env!("CARGO_PKG_VERSION").to_owned(), time, messages, topics }
+        Self {
+            format,
+            hcube_version: env!("CARGO_PKG_VERSION").to_owned(),
+            time,
+            messages,
+            has_owners: false,
+            lacks_groups: Vec::new(),
+            topics,
+        }
+    }
+
+    /// Adds their owners to the names that the groups have for this client.
+    pub fn with_owners(mut self, names: &OwnNames, lacks_groups: Vec<Name>) -> Self {
+        for TopicBackup { owner, groups, kafka_groups, .. } in &mut self.topics {
+            rename_groups(owner, groups, kafka_groups, |owner, name| Some(names.stored(owner, name)));
+            if names.has_scope() && groups.len() + kafka_groups.len() > 0 {
+                self.format = FORMAT_WITH_OWNERS;
+            }
+        }
+        Self { has_owners: true, lacks_groups, ..self }
     }
 }
 
@@ -227,7 +256,7 @@ impl BackupReader {
         let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let manifest: Manifest = serde_json::from_slice(&text::decode(&text))
             .with_context(|| format!("{} is damaged or has another format", path.display()))?;
-        if manifest.format > FORMAT_WITH_HOLES {
+        if manifest.format > FORMAT_WITH_OWNERS {
             let version = &manifest.hcube_version;
             bail!("{shown} was made by hcube {version} in a newer format; restore it with that version");
         }

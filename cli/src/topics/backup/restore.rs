@@ -10,7 +10,7 @@ use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table, grouped, message_count, one_line};
 use hcube_cli_common::signals;
 use hcube_client::{Client, Message};
-use hcube_core::access::TopicPattern;
+use hcube_core::access::{TopicPattern, split_scope};
 use hcube_core::meta::TypedSettings;
 use hcube_input::ExactMessage;
 use indicatif::ProgressBar;
@@ -18,10 +18,11 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::task::{consume_budget, yield_now};
 
-use super::content_text;
 use super::files::{BackupReader, Manifest, TopicBackup};
+use super::{content_text, missing_groups};
 use crate::topics::backup::args::RestoreArgs;
-use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions, some_names};
+use crate::topics::owners::{OwnNames, with_owner};
+use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions, rename_groups, some_names};
 use crate::topics::transfer::snapshot::{self, SnapshotReader};
 use crate::topics::transfer::writer::TopicWriter;
 use crate::topics::transfer::{compaction, new_topic};
@@ -55,10 +56,24 @@ pub async fn run(args: RestoreArgs, connection: &Connection, output: &Output) ->
         );
     }
     if args.check {
-        output.info(format_args!("complete backup of {}", backup.manifest.time));
+        let time = &backup.manifest.time;
+        output.info(missing_groups(&backup.manifest).map_or_else(
+            || format!("complete backup of {time}"),
+            |missing| format!("backup of {time}, without {missing}"),
+        ));
         return output.document(&backup.manifest, list);
     }
     let client = connection.patient_client()?;
+    let foreign = name_groups(&mut backup.manifest, &OwnNames::read(&client).await?);
+    if !foreign.is_empty() {
+        let foreign = some_names(&foreign);
+        anyhow::ensure!(
+            args.own_groups,
+            "nothing was restored: this token cannot restore the consumer groups of other owners: {foreign}; use the \
+             administration token, or add --own-groups"
+        );
+        output.info(format_args!("not restored: the consumer groups {foreign}"));
+    }
     let restore = Restore { client, backup: &backup, output };
     let found = tokio::select! {
         found = restore.run() => found?,
@@ -72,10 +87,22 @@ pub async fn run(args: RestoreArgs, connection: &Connection, output: &Output) ->
         _ => format!("{content} restored; an earlier restore had stored {} of the messages", grouped(found)),
     });
     if output.is_json() {
-        output.json(&json!({ "topics": topics.len(), "messages": messages }))
+        output.json(&json!({ "topics": backup.manifest.topics.len(), "messages": messages }))
     } else {
         Ok(())
     }
+}
+
+/// Gives the groups the names that they have for this client. Removes and returns those that it cannot restore.
+fn name_groups(manifest: &mut Manifest, names: &OwnNames) -> Vec<String> {
+    let rename = |owner: &str, name: &str| match split_scope(name) {
+        ("", _) if !manifest.has_owners => Some(name.to_owned()),
+        _ => names.writable(owner, name),
+    };
+    let topics = manifest.topics.iter_mut();
+    topics
+        .flat_map(|topic| rename_groups(&topic.owner, &mut topic.groups, &mut topic.kafka_groups, rename))
+        .collect()
 }
 
 /// Removes the other topics from the manifest.
@@ -87,6 +114,7 @@ fn select(manifest: &mut Manifest, patterns: &[TopicPattern]) -> anyhow::Result<
         return Err(ExitError::not_found(error).into());
     }
     manifest.topics.retain(|topic| patterns.iter().any(|pattern| pattern.matches(&topic.name)));
+    manifest.lacks_groups.retain(|name| patterns.iter().any(|pattern| pattern.matches(name)));
     manifest.messages = manifest.topics.iter().map(TopicBackup::messages).sum();
     Ok(())
 }
@@ -94,9 +122,10 @@ fn select(manifest: &mut Manifest, patterns: &[TopicPattern]) -> anyhow::Result<
 fn list(manifest: &Manifest) -> Table {
     let mut table = Table::new(["topic", "partitions", "messages", "groups"]);
     for topic in &manifest.topics {
-        let kafka = topic.kafka_groups.iter().map(|group| format!("{:.80}", one_line(&group.name)));
+        let kafka =
+            topic.kafka_groups.iter().map(|group| format!("{:.80}", one_line(&with_owner(&group.name))));
         let groups: Vec<String> =
-            topic.groups.iter().map(|group| group.group.to_string()).chain(kafka).collect();
+            topic.groups.iter().map(|group| with_owner(group.group.as_str())).chain(kafka).collect();
         let partitions = topic.partitions.len().to_string();
         table.row([topic.name.to_string(), partitions, grouped(topic.messages()), groups.join(" ")]);
     }

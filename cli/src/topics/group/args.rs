@@ -56,6 +56,15 @@ pub enum GroupCommand {
         #[arg(long, value_name = "P")]
         partition: Option<u16>,
     },
+    /// Copy the positions of a group to another owner, whose clients continue there; without a topic, in all topics
+    #[command(allow_missing_positional = true)]
+    Copy {
+        #[command(flatten)]
+        group: SoughtGroup,
+        /// A namespace, token:NAME, or - for Kafka's users and administrators
+        #[arg(long, value_name = "OWNER")]
+        to_owner: String,
+    },
     /// Delete a group and its progress; stop its consumers first, since a pull creates it again
     #[command(aliases = ["rm", "del", "remove"], allow_missing_positional = true)]
     Delete {
@@ -94,6 +103,9 @@ pub struct GroupName {
     pub topic: Name,
     /// Consumer group
     pub group: Name,
+    /// Its owner, as in the list: a namespace, token:NAME or - [default: you]
+    #[arg(long)]
+    pub owner: Option<String>,
 }
 
 /// A consumer group of either kind. The name of a group of Kafka clients is any text.
@@ -104,6 +116,9 @@ pub struct SoughtGroup {
     /// Consumer group
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub group: String,
+    /// Its owner, as in the list: a namespace, token:NAME or - [default: you]
+    #[arg(long)]
+    pub owner: Option<String>,
 }
 
 /// Arguments of `hcube group lag`.

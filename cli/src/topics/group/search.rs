@@ -34,6 +34,14 @@ pub struct AllGroups {
 }
 
 impl AllGroups {
+    /// The names of hcube's groups, then those of Kafka's.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.groups
+            .iter()
+            .map(|group| group.group.as_str())
+            .chain(self.kafka_groups.iter().map(KafkaGroupDescription::label))
+    }
+
     pub fn check_complete(&self) -> anyhow::Result<()> {
         let (named, others) = self.silent.split_at(self.silent.len().min(NAMED_MAX));
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
@@ -73,7 +81,9 @@ fn only_topic(AllGroups { groups, kafka_groups, .. }: AllGroups, group: &str) ->
     let topics = groups.into_iter().map(|group| group.topic);
     let topics: BTreeSet<Name> = topics.chain(kafka_groups.into_iter().map(|group| group.topic)).collect();
     let Some(first) = topics.first() else {
-        let text = format!("no topic has a consumer group {group:?}; see `hcube group list`");
+        let text = format!(
+            "no topic has a consumer group {group:?}; see `hcube group list`, and add --owner if it names one"
+        );
         return Err(ExitError::not_found(text).into());
     };
     let names: Vec<&str> = topics.iter().take(NAMED_MAX).map(Name::as_str).collect();

@@ -172,6 +172,9 @@ pub struct CopyArgs {
     /// Do not copy the consumer groups
     #[arg(long)]
     pub no_groups: bool,
+    /// Leave out the consumer groups of other owners, instead of failing
+    #[arg(long, conflicts_with = "no_groups")]
+    pub own_groups: bool,
 }
 
 fn parse_setting(text: &str) -> Result<(String, String), String> {

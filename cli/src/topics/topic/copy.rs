@@ -14,8 +14,11 @@ use hcube_input::ExactMessage;
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use crate::topics::owners::OwnNames;
 use crate::topics::topic::args::CopyArgs;
-use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions, report_dead, some_names};
+use crate::topics::transfer::groups::{
+    GroupTarget, KafkaGroups, Positions, rename_groups, report_dead, some_names,
+};
 use crate::topics::transfer::snapshot;
 use crate::topics::transfer::source::SourceTopic;
 use crate::topics::transfer::time_order::TimeOrderedReader;
@@ -24,7 +27,7 @@ use crate::topics::transfer::{compaction, new_topic};
 
 /// Copies the messages that are stored when the command starts, and the consumer groups.
 pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
-    let CopyArgs { topic: from, to, append, no_groups } = args;
+    let CopyArgs { topic: from, to, append, no_groups, own_groups } = args;
     anyhow::ensure!(from != to, "the two topics must be different");
     // A hypercube that cannot be reached is reported soon.
     connection.client()?.describe_topic(from).await?;
@@ -37,10 +40,19 @@ pub async fn run(args: &CopyArgs, connection: &Connection, output: &Output) -> a
     }
     // The target is only created if the source can be read.
     let mut reader = source.reader(&client);
+    let names = OwnNames::read(&client).await?;
+    let lacks_groups = source.lacks_groups(&names);
     let SourceTopic { details: source, mut groups, mut kafka_groups, .. } = source;
+    let foreign = rename_groups(&source.topic.owner, &mut groups, &mut kafka_groups, |owner, name| {
+        names.writable(owner, &names.stored(owner, name))
+    });
     if *no_groups {
         groups.clear();
         kafka_groups.clear();
+    } else if (lacks_groups || !foreign.is_empty()) && !own_groups {
+        bail!(
+            "nothing was copied: this token cannot copy the consumer groups that other owners have in {from}; use the administration token, or add --own-groups"
+        );
     }
     let messages = TimeOrderedReader::open(&mut reader).await?;
     let (details, is_new) = open_target(&client, &source, to, output).await?;

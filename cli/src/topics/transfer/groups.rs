@@ -12,6 +12,8 @@ use hcube_api::topics::TopicDescription;
 use hcube_cli_common::output::{Output, message_count, one_line};
 use hcube_client::{Client, Error, Name};
 
+use crate::topics::owners::with_owner;
+
 /// Groups of Kafka clients that are stored concurrently.
 const CONCURRENCY: usize = 32;
 /// Names in a message at most.
@@ -52,6 +54,28 @@ impl KafkaGroups {
     }
 }
 
+/// Renames the groups of a topic with this owner, and removes those without a new name. Returns the names of these.
+/// `rename` gets the owner only for hcube's groups.
+pub fn rename_groups(
+    topic_owner: &str,
+    groups: &mut Vec<GroupDescription>,
+    kafka_groups: &mut Vec<KafkaGroupCommits>,
+    rename: impl Fn(&str, &str) -> Option<String>,
+) -> Vec<String> {
+    let mut removed = Vec::new();
+    groups.retain_mut(|group| {
+        let name = rename(topic_owner, group.group.as_str()).and_then(|name| name.parse().ok());
+        removed.extend(name.is_none().then(|| with_owner(group.group.as_str())));
+        name.map(|name| group.group = name).is_some()
+    });
+    kafka_groups.retain_mut(|group| {
+        let name = rename("", &group.name);
+        removed.extend(name.is_none().then(|| with_owner(&group.name)));
+        name.map(|name| group.name = name).is_some()
+    });
+    removed
+}
+
 /// Names the groups whose lists of dead messages are left behind.
 pub fn report_dead(groups: &[GroupDescription], output: &Output) {
     for GroupDescription { topic, group, lag, .. } in groups.iter().filter(|group| group.lag.dead > 0) {
@@ -78,6 +102,8 @@ pub fn some_names(names: &[impl AsRef<str>]) -> String {
 pub struct Positions {
     /// For each partition and position, the number of messages between the position before it and this one.
     counts: BTreeMap<(u16, u64), u64>,
+    /// Whether the groups stay in their topic.
+    is_unchanged: bool,
 }
 
 impl Positions {
@@ -87,7 +113,11 @@ impl Positions {
             .iter()
             .flat_map(|group| &group.commits)
             .filter_map(|at| Some((at.partition, at.offset.try_into().ok()?)));
-        Self { counts: own.chain(kafka).map(|position| (position, 0)).collect() }
+        Self { counts: own.chain(kafka).map(|position| (position, 0)).collect(), is_unchanged: false }
+    }
+
+    pub fn unchanged() -> Self {
+        Self { is_unchanged: true, ..Self::default() }
     }
 
     /// Call it for each message.
@@ -99,6 +129,9 @@ impl Positions {
     }
 
     fn translate(&self, partition: u16, position: u64) -> u64 {
+        if self.is_unchanged {
+            return position;
+        }
         self.counts.range((partition, 0)..=(partition, position)).map(|(_, count)| count).sum()
     }
 }
@@ -117,16 +150,18 @@ impl GroupTarget<'_> {
         let (topic, name, positions) = (&self.topic.name, &group.group, positions(self.source, group));
         let GroupDescription { order, lease_ms, attempts, ref backoff_ms, .. } = *group;
         let existing = match self.client.describe_group(topic, name).await {
-            Err(error) if error.code() == Some(Code::UnknownGroup) => {
-                let mut from = Cursor::new(self.topic.id);
-                positions.iter().for_each(|(partition, position)| from.set(*partition, *position));
-                let backoff_ms = backoff_ms.clone();
-                let settings =
-                    PutGroup { order, lease_ms, attempts, backoff_ms, from: Some(Start::Cursor(from)) };
-                self.client.put_group(topic, name, &settings).await?;
-                return Ok(());
-            }
-            existing => existing?,
+            Err(error) if error.code() == Some(Code::UnknownGroup) => None,
+            // A client without such a group gets the description of that of the topic's owner.
+            _ => self.client.groups(topic).await?.into_iter().find(|existing| existing.group == *name),
+        };
+        let Some(existing) = existing else {
+            let mut from = Cursor::new(self.topic.id);
+            positions.iter().for_each(|(partition, position)| from.set(*partition, *position));
+            let backoff_ms = backoff_ms.clone();
+            let settings =
+                PutGroup { order, lease_ms, attempts, backoff_ms, from: Some(Start::Cursor(from)) };
+            self.client.put_group(topic, name, &settings).await?;
+            return Ok(());
         };
         if (existing.order, existing.lease_ms, existing.attempts, &existing.backoff_ms)
             != (order, lease_ms, attempts, backoff_ms)

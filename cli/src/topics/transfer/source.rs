@@ -11,6 +11,7 @@ use hcube_client::{Client, Error, Name};
 use super::compaction::{may_have_holes, was_compacted};
 use super::groups::{KafkaGroups, some_names};
 use super::snapshot::{self, SnapshotReader};
+use crate::topics::owners::OwnNames;
 
 pub struct SourceTopic {
     pub details: TopicDetails,
@@ -18,6 +19,8 @@ pub struct SourceTopic {
     pub kafka_groups: Vec<KafkaGroupCommits>,
     /// False if the peers are too old to send the texts of commits and the settings of Kafka.
     pub is_exact: bool,
+    /// The number of groups that the client cannot see. Unknown below feature level 4.
+    hidden_groups: Option<u64>,
     /// If it is empty, the partitions end as in `details`.
     cut: Vec<PartitionCut>,
 }
@@ -50,6 +53,7 @@ impl SourceTopic {
             if let Some(cut) = cut.as_mut().and_then(|cut| cut.topics.remove(name)) {
                 topic.kafka_groups = cut.kafka_groups;
                 topic.cut = cut.partitions;
+                topic.hidden_groups = Some(cut.hidden_groups);
             } else if let Some(groups) = &mut old_groups {
                 topic.kafka_groups = groups.take(name);
                 topic.is_exact = groups.is_complete;
@@ -71,7 +75,19 @@ impl SourceTopic {
     async fn describe(client: &Client, name: &Name) -> anyhow::Result<Self> {
         let details = snapshot::details(client, name).await?;
         let groups = client.groups(name).await?;
-        Ok(Self { details, groups, kafka_groups: Vec::new(), is_exact: true, cut: Vec::new() })
+        Ok(Self {
+            details,
+            groups,
+            kafka_groups: Vec::new(),
+            is_exact: true,
+            hidden_groups: None,
+            cut: Vec::new(),
+        })
+    }
+
+    /// Whether the topic has groups of other owners that this client cannot see, or may have some.
+    pub fn lacks_groups(&self, names: &OwnNames) -> bool {
+        self.hidden_groups.map_or(names.has_scope(), |count| count > 0)
     }
 
     pub fn reader(&self, client: &Client) -> SnapshotReader {

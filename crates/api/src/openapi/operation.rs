@@ -92,6 +92,10 @@ pub enum OperationId {
     PlanCluster,
     /// `GET /v1/access` on the client port
     CheckAccess,
+    /// `GET /v1/access/status`
+    DescribeAccess,
+    /// `GET /v1/access/users` on the client port
+    ListUsers,
     /// `POST /v1/oauth/token`
     ExchangeToken,
     /// `GET /healthz`
@@ -137,6 +141,14 @@ pub enum OperationId {
     PutToken,
     /// `DELETE /v1/access/tokens/{token}`
     RemoveToken,
+    /// `POST /v1/access/tokens/{token}/renew`
+    RenewToken,
+    /// `POST /v1/access/tokens/{token}/retire`
+    RetireSecrets,
+    /// `GET /v1/access/users` on the administration port
+    ListAccounts,
+    /// `POST /v1/access/password`
+    SetPassword,
     /// `POST /v1/access/block`
     Block,
     /// `POST /v1/access/unblock`
@@ -232,6 +244,12 @@ impl OperationId {
             Self::SetAccessPolicy => "set-access-policy",
             Self::PutToken => "put-token",
             Self::RemoveToken => "remove-token",
+            Self::DescribeAccess => "describe-access",
+            Self::ListUsers => "list-users",
+            Self::ListAccounts => "list-accounts",
+            Self::RenewToken => "renew-token",
+            Self::RetireSecrets => "retire-secrets",
+            Self::SetPassword => "set-password",
             Self::Block => "block",
             Self::Unblock => "unblock",
             Self::MeasureLoad => "measure-load",

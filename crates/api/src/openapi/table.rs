@@ -15,6 +15,7 @@ use super::endpoint::{
 };
 use super::operation::{Operation, OperationId};
 use crate::access::AccessDecision;
+use crate::accounts::{AccessStatus, UserList};
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
 use crate::health::ClusterHealth;
@@ -395,8 +396,14 @@ fn access() -> Vec<Route> {
     vec![
         Route {
             parameters: vec![
-                required(query("verb", "publish, subscribe, create or delete.")),
-                required(query("topic", "Name of the topic, which need not exist.")),
+                required(query(
+                    "verb",
+                    "publish, subscribe, create, delete, observe, or an operation of Kafka such as alter-configs.",
+                )),
+                query("topic", "Name of the topic, which need not exist."),
+                query("group", "Instead of a topic: a consumer group."),
+                query("transactional-id", "Instead of a topic: a transactional ID."),
+                query("cluster", "Instead of a topic, with any value: the cluster."),
                 query(
                     "identity",
                     "The identity to check. Defaults to the sender of the request. Only administrators may ask for others.",
@@ -408,6 +415,21 @@ fn access() -> Vec<Route> {
             }],
             problems: vec![Code::InvalidName, Code::InvalidArgument, Code::NotReady],
             ..row(OperationId::CheckAccess, Method::GET, paths::ACCESS, "Check a right")
+        },
+        Route {
+            responses: vec![json_response(
+                200,
+                "The sender, and the tokens that it may see.",
+                of::<AccessStatus>(),
+            )],
+            problems: vec![Code::NotReady],
+            ..row(OperationId::DescribeAccess, Method::GET, paths::ACCESS_STATUS, "See when tokens expire")
+        },
+        Route {
+            description: "Needs the administration token, or a ServiceAccount in the namespace of the hypercube.",
+            responses: vec![json_response(200, "The users.", of::<UserList>())],
+            problems: vec![Code::NotReady],
+            ..row(OperationId::ListUsers, Method::GET, paths::USERS, "List Kafka's users and ACLs")
         },
         Route {
             description: "For Kafka clients that read their token from a file only as an assertion (RFC 7523). The assertion takes the \

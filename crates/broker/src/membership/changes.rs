@@ -33,6 +33,10 @@ pub(crate) fn metadata_step(cx: &Context<'_>, request: &Request) -> Result<Leade
             return Err(Error::AccessTooLarge.into());
         }
         Request::ChangeAccess(change) => MetaCommand::Access(change),
+        Request::ChangeAccounts(change) if change.encoded_bytes() > limits::USERS_BYTES_MAX => {
+            return Err(Error::AccessTooLarge.into());
+        }
+        Request::ChangeAccounts(change) => MetaCommand::Accounts(*change),
         Request::PutGroup { topic, id, name, settings } => {
             MetaCommand::PutGroup { topic, id, name, settings }
         }

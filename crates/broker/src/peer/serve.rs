@@ -175,7 +175,8 @@ impl Components {
             | Request::PutGroup { .. }
             | Request::DeleteGroup { .. }
             | Request::Change(_)
-            | Request::ChangeAccess(_) => metadata_step(cx, &call.request)?,
+            | Request::ChangeAccess(_)
+            | Request::ChangeAccounts(_) => metadata_step(cx, &call.request)?,
             Request::FetchRecords { .. }
             | Request::NodeStatus { .. }
             | Request::NodeHealth { .. }

@@ -14,7 +14,7 @@ mod transactional;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_core::access::AccessChange;
+use hcube_core::access::{AccessChange, AccountChange};
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::load::LoadReport;
@@ -275,6 +275,8 @@ requests! {
     Repair { node: NodeId, order: RepairOrder } -> Box<DamageReport>,
     /// From a replica whose log is damaged, and whose metadata has this epoch. Returns entries from an index on.
     WitnessLog { node: NodeId, shard: ShardId, epoch: u64, from: u64 } -> Box<LogWitness>,
+    /// Changes users, ACLs, observers or the secrets of a token.
+    ChangeAccounts(Box<AccountChange>) -> answer::Access,
 }
 
 impl Ask for Request {

@@ -20,6 +20,15 @@ impl Table {
         self.rows.push(cells.map(|cell| one_line(&cell.into()).into_owned()).to_vec());
     }
 
+    /// Adds a last column, unless all of its cells are empty.
+    pub fn optional_column(&mut self, heading: &str, cells: Vec<String>) {
+        assert_eq!(cells.len(), self.rows.len(), "number of cells and rows");
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            self.heading.push(heading.to_owned());
+            self.rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push(one_line(&cell).into_owned()));
+        }
+    }
+
     /// Renders the table. Every line has a line end.
     pub fn render(&self, colours: bool) -> String {
         let widths: Vec<usize> = (0..self.heading.len()).map(|column| self.width(column)).collect();

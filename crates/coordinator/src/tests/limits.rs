@@ -15,7 +15,7 @@ impl TestPeer {
             expires_at_ms: None,
         };
         Arc::make_mut(&mut self.meta.access).tokens.insert(name.clone(), token);
-        self.client.identity = Some(Identity::Token { name });
+        self.client.identity = Some(hcube_core::access::Principal::Client(Identity::Token { name }));
     }
 }
 

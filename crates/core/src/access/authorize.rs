@@ -1,4 +1,4 @@
-//! The function that decides whether a client may do something, and its reasons.
+//! Decides by namespaces, grants and static tokens whether a client may use a topic.
 
 use super::{Access, GrantName, Identity, Verb};
 use crate::topic::Name;
@@ -54,7 +54,7 @@ pub enum Denied {
     #[error("token {0} does not exist; create another one with `hcube token create`")]
     UnknownToken(Name),
     /// The static token has expired.
-    #[error("token {0} has expired; create another one with `hcube token create`")]
+    #[error("token {0} has expired; get a new secret with `hcube token renew {0}`")]
     ExpiredToken(Name),
     /// The static token does not have this right.
     #[error("token {token} may not {} topic {topic}; create one that may with `hcube token create`", describe(*.verb))]
@@ -206,7 +206,7 @@ impl Access {
     }
 
     /// The admitted namespace that may create a topic of this name: `shop` for `shop.orders`.
-    fn own_name<'a>(&self, topic: &'a Name) -> Option<&'a str> {
+    pub(super) fn own_name<'a>(&self, topic: &'a Name) -> Option<&'a str> {
         let (namespace, _) = topic.as_str().split_once('.')?;
         self.namespaces.contains(namespace).then_some(namespace)
     }
@@ -232,6 +232,17 @@ impl Access {
         }
         let grants = self.grants.values().filter(|grant| grant.verbs.contains(&Verb::Subscribe));
         who.namespace().is_some_and(|namespace| namespace == home || self.namespaces.contains(namespace))
+            || grants.flat_map(|grant| &grant.to).any(|grantee| grantee.includes(who))
+    }
+
+    /// Whether the identity may have a [`Verb`] on some topic, and so groups or transactions of its own.
+    #[must_use]
+    pub fn may_have_verbs(&self, home: &str, who: &Identity) -> bool {
+        if let Identity::Token { name } = who {
+            return self.tokens.get(name).is_some_and(|token| !token.verbs.is_empty());
+        }
+        let grants = self.grants.values().filter(|grant| !grant.verbs.is_empty());
+        self.may_subscribe(home, who)
             || grants.flat_map(|grant| &grant.to).any(|grantee| grantee.includes(who))
     }
 

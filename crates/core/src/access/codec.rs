@@ -101,11 +101,11 @@ impl AccessChange {
     }
 }
 
-fn write_text(out: &mut Vec<u8>, value: &impl Display) {
+pub(super) fn write_text(out: &mut Vec<u8>, value: &impl Display) {
     out.text(&value.to_string());
 }
 
-fn read_text<T: FromStr>(reader: &mut Reader, what: &'static str) -> Result<T, DecodeError> {
+pub(super) fn read_text<T: FromStr>(reader: &mut Reader, what: &'static str) -> Result<T, DecodeError> {
     reader.text(what)?.parse().map_err(|_| DecodeError::Invalid(what))
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the access rules.
 
+mod accounts;
 mod bytes;
 
 use super::*;

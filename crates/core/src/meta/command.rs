@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::annotations::{Annotations, encoded_bytes, read_annotations, write_annotations};
 use super::change::{Change, ChangeError, Changed};
 use super::{Meta, StoredSettings, Topic, TopicUpdate};
-use crate::access::{AccessChange, AccessTooLarge, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner};
+use crate::access::{
+    AccessChange, AccessTooLarge, AccountChange, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner,
+};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_group::{ConsumerGroup, GroupSettings};
 use crate::ids::{ConsumerGroupId, TopicId};
@@ -73,6 +75,8 @@ pub enum MetaCommand {
     },
     /// Tag 9. Needs [`feature::TOPIC_UPDATES`](crate::feature::TOPIC_UPDATES).
     UpdateTopic(TopicUpdate),
+    /// Tag 10. Needs [`feature::ACCOUNTS`](crate::feature::ACCOUNTS).
+    Accounts(AccountChange),
 }
 
 /// Effect of a successful [`MetaCommand`].
@@ -151,8 +155,9 @@ impl Meta {
             }
             MetaCommand::UpdateTopic(update) => self.update_topic(update).map(Effect::Topic),
             MetaCommand::Change(change) => Ok(Effect::Changed(self.change(change)?)),
-            MetaCommand::Access(change) => {
-                Ok(Effect::Access { version: Arc::make_mut(&mut self.access).apply(change)? })
+            MetaCommand::Access(change) => self.apply(MetaCommand::Accounts(change.into())),
+            MetaCommand::Accounts(change) => {
+                Ok(Effect::Access { version: self.accounts.apply(&mut self.access, change)? })
             }
             MetaCommand::PutGroup { topic, id, name, settings } => {
                 self.put_group(&topic, id, name, settings).map(Effect::Topic)
@@ -382,6 +387,10 @@ impl MetaCommand {
                 out.u8(9);
                 update.write(&mut out);
             }
+            Self::Accounts(change) => {
+                out.u8(10);
+                change.write(&mut out);
+            }
         }
         out.into()
     }
@@ -420,6 +429,7 @@ impl MetaCommand {
                 annotations: read_annotations(&mut reader)?,
             },
             9 => Self::UpdateTopic(TopicUpdate::read(&mut reader)?),
+            10 => Self::Accounts(AccountChange::read(&mut reader)?),
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };
         reader.finish()?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::command::{read_topic, write_topic};
 use super::{BalancingState, Loss, Member, Meta, Placement, Replica, SnapshotMap, TopicMap};
-use crate::access::Access;
+use crate::access::{Access, Accounts};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::feature;
@@ -41,6 +41,11 @@ const SECTIONS: &[Section] = &[
         is_used: |meta| meta.balancing != BalancingState::default(),
         write: |meta, out| meta.balancing.write(out),
         read: |meta, reader| BalancingState::read(reader).map(|state| meta.balancing = state),
+    },
+    Section {
+        is_used: |meta| *meta.accounts != Accounts::default(),
+        write: |meta, out| meta.accounts.write(out),
+        read: |meta, reader| Accounts::read(reader).map(|accounts| meta.accounts = Arc::new(accounts)),
     },
 ];
 
@@ -125,6 +130,7 @@ impl Meta {
             metadata: read_placement(&mut reader)?,
             placement: reader.list("placement", read_placement)?,
             access: Arc::default(),
+            accounts: Arc::default(),
             topics: TopicMap::new_sync(),
             by_id: TopicMap::new_sync(),
             annotations: SnapshotMap::new_sync(),

@@ -31,6 +31,55 @@ pub struct AccessSettings {
     /// listed. A change applies at once, without a restart.
     #[serde(default)]
     pub quotas: QuotaSettings,
+    /// Further ports for Kafka's users, whose rights are ACLs. Both are off by default. A change restarts the peers one at
+    /// a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka_listeners: Option<KafkaListeners>,
+}
+
+/// Further ports for Kafka's users.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct KafkaListeners {
+    /// Port 9093 requires a client certificate, whose subject is the user. A Service of the type NodePort lacks this port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificates: Option<CertificatesListener>,
+    /// Port 9092 has no TLS, takes no tokens, and is only for pods. With Login, clients need SCRAM. With Anonymous, a
+    /// client without a login is User:ANONYMOUS. Unless the Service has the type ClusterIP, only NAME-peers has this port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plaintext: Option<PlaintextListener>,
+}
+
+/// The port for users with certificates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificatesListener {
+    /// Secret in the same namespace, whose key `ca.crt` has the authorities of the clients. Its content can change
+    /// without a restart.
+    #[schemars(length(min = 1, max = 253))]
+    pub ca_secret_name: String,
+}
+
+/// Who may use the port without TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum PlaintextListener {
+    /// Users with SCRAM.
+    Login,
+    /// Also clients without a login.
+    Anonymous,
+}
+
+impl AccessSettings {
+    /// The Secret with the authorities of users, if the port for certificates is on.
+    #[must_use]
+    pub fn users_ca_secret(&self) -> Option<&str> {
+        Some(&self.kafka_listeners.as_ref()?.certificates.as_ref()?.ca_secret_name)
+    }
+
+    /// The mode of the port without TLS, if it is on.
+    #[must_use]
+    pub fn plaintext(&self) -> Option<PlaintextListener> {
+        self.kafka_listeners.as_ref()?.plaintext
+    }
 }
 
 /// Limits for each namespace.
@@ -39,7 +88,7 @@ pub struct QuotaSettings {
     /// Limits of each namespace.
     #[serde(default)]
     pub default: NamespaceQuota,
-    /// Limits by namespace. They precede the default.
+    /// Limits by namespace, or for `token:NAME` and `User:NAME`. They precede the default.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256))]
     pub namespaces: BTreeMap<String, NamespaceQuota>,

@@ -1,8 +1,9 @@
-//! A client that changes the access rules: it blocks identities and creates static tokens, and removes them later.
+//! A client that changes the access rules: it blocks identities and creates static tokens, users and ACLs, and removes them later.
 
 use std::collections::VecDeque;
 
-use hcube_broker::{Answer, Error, Request, RequestId};
+use hcube_broker::{Answer, Error, RequestId};
+use hcube_core::feature;
 
 use crate::invariants::access::AccessEntry;
 use crate::invariants::violated;
@@ -46,8 +47,14 @@ impl AccessClient {
             return;
         }
         let Some(at) = pick(&mut sim.streams.clients, targets) else { return };
-        let request = if change.adds { change.entry.add() } else { change.entry.remove() };
-        let id = sim.send_request(at, Request::ChangeAccess(request), TIMEOUT_MS);
+        let request = change.entry.request(change.adds);
+        // Like a node, which refuses the request while it knows a lower level.
+        if matches!(change.entry, AccessEntry::User(_) | AccessEntry::Acls(_))
+            && sim.machines[at].peer().is_none_or(|peer| peer.meta().feature_level < feature::ACCOUNTS)
+        {
+            return;
+        }
+        let id = sim.send_request(at, request, TIMEOUT_MS);
         change.attempts += 1;
         change.request = Some((id, sim.time_us + 1000 * u64::from(TIMEOUT_MS) + 500_000));
     }
@@ -61,7 +68,9 @@ impl AccessClient {
             return change(*oldest, false);
         }
         self.next += 1;
-        let of_kind = if self.next.is_multiple_of(2) { AccessEntry::Block } else { AccessEntry::Token };
+        let kinds = [AccessEntry::Block, AccessEntry::Token, AccessEntry::Acls, AccessEntry::User];
+        let usable = if sim.newest_meta().feature_level < feature::ACCOUNTS { 2 } else { 4 };
+        let of_kind = kinds[(self.next % usable) as usize];
         change(of_kind(self.next), true)
     }
 

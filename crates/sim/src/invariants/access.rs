@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_broker::Peer;
+use hcube_broker::{Peer, Request};
 use hcube_core::access::{
-    Access, AccessChange, AdmittedNamespaces, Grantee, Quota, Quotas, StaticToken, TopicPattern, Verb,
+    Access, AccessChange, AccountChange, Accounts, Acl, AclOperation, AclPattern, AclPermission, AclResource,
+    Action, AdmittedNamespaces, Grantee, NameOwner, Principal, Quota, Quotas, Resource, ScramCredential,
+    ScramMechanism, StaticToken, TopicPattern, UserName, Verb,
 };
+use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
 
 use super::check;
@@ -28,11 +31,13 @@ pub(crate) fn set_quotas() -> AccessChange {
     }
 }
 
-/// A block or a static token with this number. Each is added once, and removed later.
+/// A block, a static token, a user or its ACLs with this number. Each is added once, and removed later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AccessEntry {
     Block(u64),
     Token(u64),
+    User(u64),
+    Acls(u64),
 }
 
 impl AccessEntry {
@@ -44,34 +49,81 @@ impl AccessEntry {
         format!("token-{number}").parse().expect("a valid name")
     }
 
-    /// The change that adds the entry.
-    pub fn add(self) -> AccessChange {
+    fn user(number: u64) -> UserName {
+        UserName::new(&number.to_string()).expect("a valid name")
+    }
+
+    /// The user may read the groups that begin with `a`, except for `ab`.
+    fn acls(number: u64) -> Vec<Acl> {
+        let acl = |permission, pattern, name: &str| Acl {
+            principal: Self::user(number).to_string(),
+            resource: AclResource::Group,
+            pattern,
+            name: name.to_owned(),
+            permission,
+            operation: AclOperation::Read,
+        };
+        vec![
+            acl(AclPermission::Allow, AclPattern::Prefixed, "a"),
+            acl(AclPermission::Deny, AclPattern::Literal, "ab"),
+        ]
+    }
+
+    /// The request that adds or removes the entry.
+    pub fn request(self, adds: bool) -> Request {
+        let accounts = |change| Request::ChangeAccounts(Box::new(change));
         match self {
-            Self::Block(number) => AccessChange::Block { identity: Self::identity(number) },
-            Self::Token(number) => AccessChange::PutToken {
-                name: Self::token(number),
-                token: StaticToken {
-                    sha256: [7; 32],
-                    verbs: Verb::ALL.into(),
-                    topics: vec![TopicPattern::Prefix(String::new())],
-                    expires_at_ms: None,
-                },
-            },
+            Self::Block(number) if adds => {
+                Request::ChangeAccess(AccessChange::Block { identity: Self::identity(number) })
+            }
+            Self::Block(number) => {
+                Request::ChangeAccess(AccessChange::Unblock { identity: Self::identity(number) })
+            }
+            Self::Token(number) if adds => {
+                let topics = vec![TopicPattern::Prefix(String::new())];
+                let token =
+                    StaticToken { sha256: [7; 32], verbs: Verb::ALL.into(), topics, expires_at_ms: None };
+                Request::ChangeAccess(AccessChange::PutToken { name: Self::token(number), token })
+            }
+            Self::Token(number) => {
+                Request::ChangeAccess(AccessChange::RemoveToken { name: Self::token(number) })
+            }
+            Self::User(number) => {
+                let credential = ScramCredential {
+                    iterations: 4096,
+                    salt: vec![1],
+                    stored_key: vec![2],
+                    server_key: vec![3],
+                };
+                accounts(AccountChange::SetPasswords(vec![(
+                    Self::user(number),
+                    ScramMechanism::Sha256,
+                    adds.then_some(credential),
+                )]))
+            }
+            Self::Acls(number) if adds => accounts(AccountChange::AddAcls(Self::acls(number))),
+            Self::Acls(number) => accounts(AccountChange::RemoveAcls(Self::acls(number))),
         }
     }
 
-    /// The change that removes the entry.
-    pub fn remove(self) -> AccessChange {
+    fn is_in(self, meta: &Meta) -> bool {
         match self {
-            Self::Block(number) => AccessChange::Unblock { identity: Self::identity(number) },
-            Self::Token(number) => AccessChange::RemoveToken { name: Self::token(number) },
-        }
-    }
-
-    fn is_in(self, access: &Access) -> bool {
-        match self {
-            Self::Block(number) => access.blocked.contains(&Self::identity(number)),
-            Self::Token(number) => access.tokens.contains_key(&Self::token(number)),
+            Self::Block(number) => meta.access.blocked.contains(&Self::identity(number)),
+            Self::Token(number) => meta.access.tokens.contains_key(&Self::token(number)),
+            Self::User(number) => meta.accounts.users.contains_key(&Self::user(number)),
+            Self::Acls(number) => {
+                let user = Principal::User(Self::user(number));
+                let may_read = |name| {
+                    meta.authorize("", &user, Action::Read, Resource::Group(name, NameOwner::Own)).is_ok()
+                };
+                let exists = may_read("ac");
+                check!(
+                    "a denial wins",
+                    !exists || !may_read("ab"),
+                    "{user} may read a group that an ACL denies"
+                );
+                exists
+            }
         }
     }
 }
@@ -80,7 +132,7 @@ impl AccessEntry {
 #[derive(Default)]
 pub(crate) struct AcknowledgedAccess {
     /// The rules by version.
-    seen: BTreeMap<u64, Arc<Access>>,
+    seen: BTreeMap<u64, (Arc<Access>, Arc<Accounts>)>,
     /// Version of the last acknowledged change.
     pub version: u64,
     /// Whether each entry exists, and the version with the acknowledged change.
@@ -113,17 +165,18 @@ impl AcknowledgedAccess {
             owned <= TOPICS_MAX as usize,
             "a namespace owns {owned} topics on machine {at}"
         );
-        let first = self.seen.entry(access.version).or_insert_with(|| Arc::clone(access));
+        let rules = (Arc::clone(access), Arc::clone(&peer.meta().accounts));
+        let first = self.seen.entry(access.version).or_insert_with(|| rules.clone());
         check!(
             "peers have the same access rules",
-            *first == *access,
-            "version {} is {access:?} on machine {at} and was {first:?}",
+            *first == rules,
+            "version {} is {rules:?} on machine {at} and was {first:?}",
             access.version
         );
         for (entry, (exists, since)) in &self.entries {
             check!(
                 NAME,
-                access.version < *since || entry.is_in(access) == *exists,
+                access.version < *since || entry.is_in(peer.meta()) == *exists,
                 "machine {at} has version {}, but {entry:?} is not as version {since} left it",
                 access.version
             );

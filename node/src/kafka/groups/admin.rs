@@ -3,6 +3,7 @@
 use hcube_coordinator::assignor::{PartitionSet, by_topic};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
+use hcube_core::access::Action;
 use hcube_core::meta::Meta;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::consumer_group_describe_response as consumer;
@@ -16,7 +17,7 @@ use kacrab_protocol::generated::{
 use super::{call, code, outcome};
 use crate::kafka::error::code_or;
 use crate::kafka::names::uuid;
-use crate::kafka::operations::NO_OPERATIONS;
+use crate::kafka::operations;
 use crate::kafka::request::KafkaContext;
 use crate::service::kafka_groups::CoordinatorError;
 
@@ -77,7 +78,8 @@ pub(in crate::kafka) async fn describe_classic(
     };
     let mut groups = Vec::with_capacity(request.groups.len());
     for name in request.groups {
-        let described = DescribedGroup::default().with_authorized_operations(NO_OPERATIONS);
+        let operations = operations::of_group(&context, &name, request.include_authorized_operations);
+        let described = DescribedGroup::default().with_authorized_operations(operations);
         let described = match find(&context, &name, false).await {
             Ok(group) => described
                 .with_group_state(group.state.into())
@@ -102,8 +104,12 @@ pub(in crate::kafka) async fn describe_consumer(
     let mut groups = Vec::with_capacity(request.group_ids.len());
     let meta = context.broker.handle.meta();
     for name in request.group_ids {
-        let described = consumer::DescribedGroup::default().with_authorized_operations(NO_OPERATIONS);
+        let operations = operations::of_group(&context, &name, request.include_authorized_operations);
+        let described = consumer::DescribedGroup::default().with_authorized_operations(operations);
         let described = match find(&context, &name, true).await {
+            Ok(group) if has_hidden_topics(&context, &meta, &group) => {
+                described.with_error_code(ErrorCode::TopicAuthorizationFailed.into())
+            }
             Ok(group) => described
                 .with_group_state(group.state.into())
                 .with_group_epoch(group.generation)
@@ -119,6 +125,14 @@ pub(in crate::kafka) async fn describe_consumer(
         groups.push(described.with_group_id(name));
     }
     ConsumerGroupDescribeResponseData::default().with_groups(groups)
+}
+
+/// Users share their groups, so a group may have topics that one of them must not see.
+fn has_hidden_topics(context: &KafkaContext, meta: &Meta, group: &GroupView) -> bool {
+    let caller = &context.broker.caller;
+    let partitions = group.members.iter().flat_map(|member| member.assigned.iter().chain(&member.target));
+    let mut topics = partitions.filter_map(|(topic, _)| meta.topic_by_id(*topic));
+    caller.is_user() && topics.any(|topic| caller.check(meta, Action::Describe, &topic.name).is_err())
 }
 
 fn consumer_member(meta: &Meta, member: MemberView) -> consumer::Member {

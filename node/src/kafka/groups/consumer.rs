@@ -6,6 +6,7 @@ use hcube_coordinator::assignor::{Assignor, by_topic};
 use hcube_coordinator::consumer::{ConsumerInfo, Heartbeat, HeartbeatResult, JOINING};
 use hcube_coordinator::request::{GroupRequest, GroupResponse};
 use hcube_coordinator::topics::compile;
+use hcube_core::access::Action;
 use hcube_core::ids::TopicId;
 use kacrab_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kacrab_protocol::generated::{
@@ -16,7 +17,6 @@ use super::{call, code, failure, member};
 use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{parse_name, topic_id, uuid};
 use crate::kafka::request::KafkaContext;
-use crate::service::access::caller::SUBSCRIBE;
 
 pub(in crate::kafka) async fn heartbeat(
     context: KafkaContext,
@@ -59,8 +59,9 @@ fn parse(
     request: &ConsumerGroupHeartbeatRequestData,
 ) -> Result<Heartbeat, KafkaError> {
     let (meta, caller) = (context.broker.handle.meta(), &context.broker.caller);
+    caller.kafka_group(&meta, request.group_id.as_str(), Action::Read)?;
     for name in request.subscribed_topic_names.iter().flatten() {
-        caller.check(&meta.access, SUBSCRIBE, meta.target_topic(&parse_name(name)?))?;
+        caller.check(&meta, Action::Assign, &parse_name(name)?)?;
     }
     let pattern = request.subscribed_topic_regex.as_ref().map(ToString::to_string);
     if let Some(pattern) = &pattern {

@@ -7,6 +7,7 @@ use hcube_api::{Code, Problem};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
+use hcube_core::access::Action;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
@@ -189,7 +190,7 @@ async fn fetch_group(
 ) -> Result<Vec<FetchedTopic>, i16> {
     let broker = &context.broker;
     // First, so that a transaction that ends meanwhile is either unstable or among the offsets.
-    let unstable = match broker.kafka_group(group.as_str()) {
+    let unstable = match broker.kafka_group(group.as_str(), Action::Describe) {
         Ok(id) if requires_stable => {
             broker.unstable_partitions(&id).await.map_err(|problem| code(&problem.into()))?
         }
@@ -197,10 +198,12 @@ async fn fetch_group(
     };
     let mut topics = fetch_committed(context, group, sender, wanted).await?;
     for topic in topics.iter_mut().filter(|_| !unstable.is_empty()) {
-        let Ok(found) = topic.key.find(broker, SUBSCRIBE).await else { continue };
+        let Ok(found) = topic.key.find(broker, Action::DescribeOffsets).await else { continue };
         let is_unstable =
             |index: i32| u16::try_from(index).is_ok_and(|index| unstable.contains(&(found.id, index)));
-        for (_, commit) in topic.partitions.iter_mut().filter(|(index, _)| is_unstable(*index)) {
+        for (_, commit) in
+            topic.partitions.iter_mut().filter(|(index, commit)| commit.is_ok() && is_unstable(*index))
+        {
             *commit = Err(ErrorCode::UnstableOffsetCommit.into());
         }
     }
@@ -214,17 +217,19 @@ async fn fetch_committed(
     wanted: Wanted,
 ) -> Result<Vec<FetchedTopic>, i16> {
     let broker = &context.broker;
+    let named = broker.kafka_group(group.as_str(), Action::Describe);
+    let action = named.as_ref().map_or(Action::DescribeOffsets, |group| broker.caller.offsets_action(group));
     let mut found: Vec<Result<Arc<Topic>, KafkaError>> = Vec::new();
     for (key, _) in wanted.iter().flatten() {
-        found.push(key.find(broker, SUBSCRIBE).await);
+        found.push(key.find(broker, action).await);
     }
     let request = GroupRequest::Offsets(
         wanted.is_some().then(|| found.iter().flatten().map(|topic| topic.id).collect()),
     );
     let mut result = call(context, group, sender, request.clone()).await;
     // A group of the client comes first, if its name looks like `NAMESPACE/GROUP`.
-    if let Some(watched) = broker.caller.watched_group(group.as_str())
-        && (broker.kafka_group(group.as_str()).is_err() || matches!(result, Ok(GroupResponse::Offsets(None))))
+    if let Some(watched) = broker.caller.watched_group(&broker.handle.meta(), group.as_str())
+        && (named.is_err() || matches!(result, Ok(GroupResponse::Offsets(None))))
     {
         let call = broker.group_call(watched, MemberRef::default(), request);
         result = broker.coordinate(&call).await.map(|(response, _)| response);
@@ -234,7 +239,7 @@ async fn fetch_committed(
     for (topic, partition, commit) in offsets.into_iter().flatten() {
         commits.entry(topic).or_default().insert(partition.into(), commit);
     }
-    let Some(wanted) = wanted else { return Ok(all_topics(context, commits)) };
+    let Some(wanted) = wanted else { return Ok(all_topics(context, action, commits)) };
     let topics = wanted.into_iter().zip(found).map(|((key, partitions), topic)| {
         let commit = |index| match &topic {
             Ok(topic) => Ok(commits.get(&topic.id).and_then(|commits| commits.get(&index)).cloned()),
@@ -255,12 +260,13 @@ pub(in crate::kafka) fn topic_code(problem: &Problem) -> i16 {
 /// The offsets in the topics that exist, and that the client may read.
 fn all_topics(
     context: &KafkaContext,
+    action: Action,
     commits: BTreeMap<TopicId, BTreeMap<i32, Commit>>,
 ) -> Vec<FetchedTopic> {
     let meta = context.broker.handle.meta();
     let fetched = commits.into_iter().filter_map(|(id, commits)| {
         let name = &meta.topic_by_id(id)?.name;
-        context.broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).ok()?;
+        context.broker.caller.check(&meta, action, name).ok()?;
         let partitions =
             commits.into_iter().map(|(partition, commit)| (partition, Ok(Some(commit)))).collect();
         Some(FetchedTopic { key: TopicKey::new(name.to_string().into(), uuid(id)), partitions })

@@ -3,6 +3,7 @@
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::GroupRequest;
+use hcube_core::access::Action;
 use hcube_core::ids::TopicId;
 use kacrab_protocol::KafkaUuid;
 use kacrab_protocol::generated::{
@@ -26,6 +27,9 @@ pub(in crate::kafka) async fn commit(
     request: TxnOffsetCommitRequestData,
     version: i16,
 ) -> TxnOffsetCommitResponseData {
+    let allowed =
+        transactions::check_rights(&context.broker, &request.transactional_id, Some(&request.group_id));
+    let allowed = allowed.map_err(|problem| error::code(&problem));
     let mut commits = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
@@ -33,8 +37,8 @@ pub(in crate::kafka) async fn commit(
         let found = key.find(&context.broker, SUBSCRIBE).await.map_err(|error| error.code(topic_code));
         let partitions = topic.partitions.iter().map(|wanted| {
             let (index, metadata) = (wanted.partition_index, wanted.committed_metadata.as_ref());
-            let commit = found
-                .clone()
+            let commit = allowed
+                .and(found.clone())
                 .and_then(|topic| commit_of(&context, &topic, index, wanted.committed_offset, metadata));
             let code = commit.map(|commit| commits.push(commit)).err().unwrap_or(error::NONE);
             TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
@@ -72,7 +76,9 @@ async fn hold(
         let (number, epoch) = (request.producer_id, request.producer_epoch);
         let transaction =
             transactions::named(broker, &request.transactional_id, number, epoch, version >= JOINS_VERSION)?;
-        broker.hold_offsets(&broker.kafka_group(request.group_id.as_str())?, commits, transaction).await
+        broker
+            .hold_offsets(&broker.kafka_group(request.group_id.as_str(), Action::Read)?, commits, transaction)
+            .await
     };
     held.await.map_err(|problem| transactions::code(&problem, false))?;
     check().await

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use hcube_broker::slot::{ProducerView, TransactionalIdState};
+use hcube_core::access::Action;
 
 use hcube_coordinator::topics::compile;
 use hcube_core::ids::Slot;
@@ -24,7 +25,7 @@ use super::code;
 use crate::kafka::error::{self, KafkaError};
 use crate::kafka::names::{TopicKey, existing_partition};
 use crate::kafka::request::KafkaContext;
-use crate::service::access::caller::{SUBSCRIBE, since_1970_ms};
+use crate::service::access::caller::since_1970_ms;
 use crate::service::broker::BrokerClient;
 use crate::service::limits::response_memory::PARTITION_BYTES;
 
@@ -96,8 +97,9 @@ pub(in crate::kafka) async fn describe(
     for name in request.transactional_ids {
         let found = async {
             broker.memory.check()?;
-            let (state, _) =
-                broker.describe_transactional_id(broker.transactional_id(name.as_str())?).await?;
+            let id = broker.transactional_id(name.as_str(), Action::Describe)?;
+            let (state, _) = broker.describe_transactional_id(id.clone()).await?;
+            let state = state.and_then(|state| broker.observed(&id, state));
             let open = state.as_ref().and_then(|state| state.transaction.as_ref());
             broker
                 .memory
@@ -141,7 +143,8 @@ pub(in crate::kafka) async fn describe_producers(
     let broker = &context.broker;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let found = TopicKey::new(topic.name.clone(), KafkaUuid::ZERO).find(broker, SUBSCRIBE).await;
+        let found =
+            TopicKey::new(topic.name.clone(), KafkaUuid::ZERO).find(broker, Action::DescribeProducers).await;
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let response = PartitionResponse::default().with_partition_index(index);

@@ -3,7 +3,7 @@
 //! 1. **Connection**: it has room for another request in flight ([`crate::service::limits`]).
 //! 2. **Member**: the peer belongs to a hypercube and is not shutting down ([`crate::service::cluster::ready`]). Administrators are admitted
 //!    anyway, because they create the hypercube.
-//! 3. **Sender**: the token is valid ([`super::caller`]). From then on, the connection is not closed in favour of others.
+//! 3. **Sender**: the token or the login is valid ([`super::caller`]). From then on, the connection is not closed in favour of others.
 //! 4. **Permit**: the port and the sender's tenant have room for another request.
 //! 5. **Memory** for the response ([`crate::service::limits::memory`]), so that a rejected request has no effect.
 //! 6. **Rate** of the tenant ([`crate::service::limits::rates`]).
@@ -19,6 +19,7 @@ use hcube_api::admin::is_invitation;
 use hcube_api::keys::has_reason;
 use hcube_api::{Code, Problem};
 use hcube_core::access::Identity;
+use hcube_core::feature;
 use sha2::{Digest as _, Sha256};
 
 use super::caller::{Caller, since_1970_ms};
@@ -27,6 +28,7 @@ use crate::Handle;
 use crate::service::Service;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::ready::check_member;
+use crate::service::error::needs_level;
 use crate::service::limits::memory::Reservation;
 use crate::service::limits::{ConnectionRequest, PortLimits, RequestPermit};
 
@@ -40,6 +42,18 @@ pub(crate) enum Senders {
     Clients,
     /// The holders of the administration token and of invitations.
     Administrators,
+    /// Kafka's users with certificates.
+    Certified,
+    /// Kafka's users without TLS. They must never send a token.
+    Plaintext,
+}
+
+/// How the sender of a request is known.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SenderProof<'p> {
+    Token(&'p [u8]),
+    /// The connection belongs to a user.
+    User(&'p Arc<Caller>),
 }
 
 /// The connection of a client. Cheap to clone.
@@ -77,14 +91,35 @@ impl Service {
     /// # Errors
     /// `too-many-requests`, `not-ready`, `unauthorized`, `forbidden`, `overloaded`.
     pub async fn admit(&self, token: &[u8], connection: &ClientConnection) -> Result<Session, Problem> {
+        self.admit_sender(SenderProof::Token(token), connection).await
+    }
+
+    /// Like [`Self::admit`], also for users.
+    pub async fn admit_sender(
+        &self,
+        proof: SenderProof<'_>,
+        connection: &ClientConnection,
+    ) -> Result<Session, Problem> {
         let ClientConnection { state, limits, senders, .. } = connection;
         let connection_request = limits.connection_request(state)?;
         let member = self.member();
-        let caller = match senders {
-            Senders::Clients => self.client(token, member.as_ref().map_err(Problem::clone)?).await?,
-            Senders::Administrators => self.administrator(token)?,
+        let handle = || member.as_ref().map_err(Problem::clone);
+        let caller = match (proof, senders) {
+            (SenderProof::Token(token), Senders::Clients) => Arc::new(self.client(token, handle()?).await?),
+            (SenderProof::Token(token), Senders::Administrators) => Arc::new(self.administrator(token)?),
+            (SenderProof::Token(_), Senders::Certified | Senders::Plaintext) => {
+                return Err(Problem::new(Code::Unauthorized, "this port takes no tokens; log in as a user"));
+            }
+            (SenderProof::User(_), Senders::Administrators) => return Err(not_administrator()),
+            (SenderProof::User(user), _) => {
+                let meta = handle()?.meta();
+                // Older peers cannot read the requests of users.
+                if meta.feature_level < feature::ACCOUNTS {
+                    return Err(needs_level("a user", feature::ACCOUNTS));
+                }
+                user.check_connect(&meta).map(|()| Arc::clone(user))?
+            }
         };
-        let caller = Arc::new(caller);
         state.identify(&caller);
         let port = limits.request(caller.tenant())?;
         let mut memory = limits.response_memory.reserve(state);
@@ -103,12 +138,17 @@ impl Service {
         has_reason(problem, "unknown-token")
     }
 
+    /// Whether this peer may lack changes of the access rules.
+    pub fn may_be_behind(&self) -> bool {
+        let Ok(handle) = self.member() else { return true };
+        let broker = BrokerClient::new(handle, 0, Arc::new(Caller::anyone()));
+        crate::service::cluster::ready::check(self).is_err() || broker.is_isolated()
+    }
+
     /// Whether a refused token may be valid, because this peer's access rules, signing keys or clock may be behind.
     pub async fn may_accept_later(&self, problem: &Problem) -> bool {
         if Self::is_unknown_token(problem) {
-            let Ok(handle) = self.member() else { return true };
-            let broker = BrokerClient::new(handle, 0, Arc::new(Caller::anyone()));
-            return crate::service::cluster::ready::check(self).is_err() || broker.is_isolated();
+            return self.may_be_behind();
         }
         match &self.access_control {
             Some(control) if has_reason(problem, "unknown-key") => {
@@ -121,7 +161,7 @@ impl Service {
     /// Finds the client with this token.
     async fn client(&self, token: &[u8], handle: &Handle) -> Result<Caller, Problem> {
         let Some(control) = &self.access_control else { return Ok(Caller::anyone()) };
-        control.identify(token, &self.node.config().admin_token, &handle.meta().access).await
+        control.identify(token, &self.node.config().admin_token, &handle.meta()).await
     }
 
     /// Accepts the administration token and invitations.

@@ -47,14 +47,21 @@ impl ClientRegistry {
         ListedConnection { registry: self, id }
     }
 
-    /// The connections that `viewer` may see. Its request came over the connection `own`.
-    pub fn list(&self, viewer: &Caller, own: &Arc<ConnectionState>) -> Vec<ConnectedClient> {
+    /// The last sender of each connection.
+    pub fn callers(&self) -> Vec<Arc<Caller>> {
+        self.lock().values().filter_map(|open| open.state.usage().caller).collect()
+    }
+
+    /// The connections with the scope of `only`, or all. The request came over the connection `own`.
+    pub fn list(&self, only: Option<&Caller>, own: &Arc<ConnectionState>) -> Vec<ConnectedClient> {
         // New connections do not wait while the list is built.
         let open: Vec<OpenConnection> = self.lock().values().cloned().collect();
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let describe = |OpenConnection { address, protocol, since, state }| {
             let usage = state.usage();
-            if !viewer.may_see(usage.caller.as_deref()) {
+            if only.is_some_and(|viewer| {
+                !usage.caller.as_ref().is_some_and(|caller| viewer.has_scope_of(caller))
+            }) {
                 return None;
             }
             let mut client = ConnectedClient::default();

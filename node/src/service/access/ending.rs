@@ -10,6 +10,9 @@ use super::audit::{AuditOutcome, AuditedRequest};
 use super::caller::Caller;
 use crate::service::Service;
 
+/// The label of logins with SASL or a certificate.
+pub(crate) const LOGIN_LABEL: &str = "kafka-login";
+
 /// A request and its result.
 pub(crate) struct EndedRequest<'r> {
     /// The value of the label `operation` in metrics.
@@ -34,6 +37,8 @@ impl Service {
         self.node.metrics().http.request_ended(label, status, began.elapsed());
         let outcome = match status {
             200..300 if is_audited => AuditOutcome::Changed,
+            // A guess beyond the limit of failed logins.
+            429 if label == LOGIN_LABEL => AuditOutcome::Refused,
             _ if is_refusal(status) => AuditOutcome::Refused,
             _ => return,
         };

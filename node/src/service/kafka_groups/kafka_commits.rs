@@ -24,24 +24,26 @@ use crate::service::reads::reader::partitions::CONCURRENCY;
 pub(crate) async fn list(broker: &BrokerClient, topic: Option<&Name>) -> Result<KafkaCommitList, Problem> {
     let mut groups = broker.list_kafka_groups(false, true).await?;
     let meta = broker.handle.meta();
-    let selected = |id| {
+    let selected = |id, action| {
         let name = &meta.topic_by_id(id)?.name;
-        let may_read = broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).is_ok();
+        let may_read = broker.caller.check(&meta, action, name).is_ok();
         (may_read && topic.is_none_or(|topic| name == topic)).then_some(name)
     };
-    groups.retain(|(_, group)| group.offsets.iter().any(|(id, ..)| selected(*id).is_some()));
+    groups.retain(|(_, group)| {
+        group.offsets.iter().any(|(id, ..)| selected(*id, broker.caller.offsets_action(&group.id)).is_some())
+    });
     groups.sort_by(|(one, _), (other, _)| one.cmp(other));
     let requests = groups.into_iter().map(|(name, group)| async move {
         let call = broker.group_call(group.id, MemberRef::default(), GroupRequest::Offsets(None));
-        Ok::<_, Problem>((name, broker.coordinate(&call).await?.0))
+        Ok::<_, Problem>((name, broker.caller.offsets_action(&call.group), broker.coordinate(&call).await?.0))
     });
     let requests: Vec<_> = requests.collect();
     let mut responses = stream::iter(requests).buffered(CONCURRENCY);
     let mut list = KafkaCommitList::default();
-    while let Some((name, response)) = responses.try_next().await? {
+    while let Some((name, action, response)) = responses.try_next().await? {
         let GroupResponse::Offsets(Some(offsets)) = response else { continue };
         for (id, partition, commit) in offsets {
-            let Some(topic) = selected(id) else { continue };
+            let Some(topic) = selected(id, action) else { continue };
             let commit = KafkaCommit { partition, offset: commit.offset, metadata: commit.metadata };
             let groups = list.topics.entry(topic.clone()).or_default();
             match groups.last_mut().filter(|group| group.name == name) {

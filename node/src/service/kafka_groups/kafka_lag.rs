@@ -13,6 +13,7 @@ use hcube_broker::request::StartPosition;
 use hcube_broker::transaction::Isolation;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
 use hcube_coordinator::topics::named;
+use hcube_core::access::Action;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, alias_of, is_alias, kafka_groups_topic, slot_of};
@@ -20,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::new_commit;
 use crate::service::Service;
-use crate::service::access::caller::{Caller, SUBSCRIBE};
+use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::phase::closed;
 use crate::service::error::unknown_topic;
@@ -89,7 +90,7 @@ fn readable(
     found.retain(|found| {
         let name = &found.topic.name;
         topic.is_none_or(|topic| name == topic)
-            && broker.caller.check(&meta.access, SUBSCRIBE, meta.target_topic(name)).is_ok()
+            && broker.caller.check(&meta, Action::DescribeOffsets, name).is_ok()
     });
     found
 }
@@ -244,14 +245,17 @@ impl GroupInTopic {
     /// # Errors
     /// `unknown-topic`, `unknown-group`, `forbidden`; those of the coordinator.
     pub async fn find(broker: &BrokerClient, topic: &Name, alias: &Name) -> Result<Self, Problem> {
-        let topic = broker.topic(topic, SUBSCRIBE).await?;
+        let topic = broker.topic(topic, Action::DescribeOffsets).await?;
         let mut name = alias.to_string();
         if is_alias(alias) {
             let mut names = broker.list_kafka_groups(false, false).await?.into_iter().map(|(name, _)| name);
             name = names.find(|name| alias_of(name) == *alias).unwrap_or(name);
         }
-        let call =
-            broker.group_call(broker.kafka_group(&name)?, MemberRef::default(), GroupRequest::Describe);
+        let call = broker.group_call(
+            broker.kafka_group(&name, Action::Describe)?,
+            MemberRef::default(),
+            GroupRequest::Describe,
+        );
         let meta = broker.handle.meta();
         if meta.topic(&kafka_groups_topic()).is_some() {
             let (response, path) = broker.coordinate(&call).await?;

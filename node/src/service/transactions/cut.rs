@@ -13,7 +13,7 @@ use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{Name, slot_of};
 
-use crate::service::access::caller::SUBSCRIBE;
+use crate::service::access::caller::{Caller, SUBSCRIBE};
 use crate::service::broker::BrokerClient;
 use crate::service::error::needs_level;
 use crate::service::kafka_groups::kafka_commits;
@@ -38,12 +38,43 @@ pub(crate) async fn take(broker: &BrokerClient, names: &[Name]) -> Result<Consis
         }
     }
     broker.memory.add(topics.iter().map(|topic| PARTITION_BYTES * usize::from(topic.partitions)).sum())?;
-    let cut = note(broker, &topics).await?;
-    if cut.topics.values().flat_map(|topic| &topic.partitions).all(|partition| partition.open.is_none()) {
-        return Ok(cut);
+    let mut cut = note(broker, &topics).await?;
+    if cut.topics.values().flat_map(|topic| &topic.partitions).any(|partition| partition.open.is_some()) {
+        // In a task of its own, so that the pause also ends if the client disconnects.
+        cut = tokio::spawn(note_in_pause(broker.clone(), topics.clone()))
+            .await
+            .map_err(|_| interrupted())??;
     }
-    // In a task of its own, so that the pause also ends if the client disconnects.
-    tokio::spawn(note_in_pause(broker.clone(), topics)).await.unwrap_or_else(|_| Err(interrupted()))
+    count_hidden_groups(broker, &topics, &mut cut).await?;
+    Ok(cut)
+}
+
+/// Counts the groups of others that the client cannot see, so that its backup does not lose them unnoticed.
+async fn count_hidden_groups(
+    broker: &BrokerClient,
+    topics: &[Arc<Topic>],
+    cut: &mut ConsistentCut,
+) -> Result<(), Problem> {
+    let meta = broker.handle.meta();
+    let unobserved =
+        topics.iter().map(|topic| topic.id).filter(|id| !broker.caller.observes_topic(&meta, *id));
+    let mut of_kafka: BTreeMap<_, usize> = unobserved.map(|id| (id, 0)).collect();
+    if !of_kafka.is_empty() {
+        let administrator = BrokerClient { caller: Arc::new(Caller::administrator()), ..broker.clone() };
+        let groups = administrator.list_kafka_groups(false, true).await?;
+        for (_, group) in groups.iter().filter(|(_, group)| broker.caller.only_observes(&group.id.scope)) {
+            for offsets in group.offsets.chunk_by(|one, other| one.0 == other.0) {
+                of_kafka.entry(offsets[0].0).and_modify(|count| *count += 1);
+            }
+        }
+    }
+    for topic in topics {
+        let own =
+            topic.groups.iter().filter(|group| broker.own_group_name(topic, &group.name).is_none()).count();
+        cut.topics.entry(topic.name.clone()).or_default().hidden_groups =
+            (own + of_kafka.get(&topic.id).unwrap_or(&0)) as u64;
+    }
+    Ok(())
 }
 
 async fn note_in_pause(broker: BrokerClient, topics: Vec<Arc<Topic>>) -> Result<ConsistentCut, Problem> {

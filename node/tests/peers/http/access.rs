@@ -20,6 +20,10 @@ pub enum Required {
     Nothing,
     /// Any identity that is not blocked.
     Identity,
+    /// Any identity, except for one that may only observe.
+    OwnNames,
+    /// The right to subscribe or to observe.
+    Offsets,
     /// Any right on the topic.
     AnyRight,
     Publish,
@@ -38,8 +42,7 @@ fn required(endpoint: &Route) -> Required {
         // Each batch of a publish stream is checked, and each topic of an atomic publish.
         Op::PublishStream
         | Op::ListTopics
-        | Op::RegisterPublisher
-        | Op::RemovePublisher
+        | Op::DescribeAccess
         | Op::DescribeCluster
         | Op::PlanCluster
         | Op::ListDisks
@@ -53,22 +56,20 @@ fn required(endpoint: &Route) -> Required {
         | Op::ExchangeToken
         | Op::ListConnections
         | Op::CheckAccess => Required::Identity,
-        Op::DescribeSettings => Required::Inspection,
+        Op::RegisterPublisher | Op::RemovePublisher => Required::OwnNames,
+        Op::ListGroups | Op::DescribeGroup | Op::ListDeliveries | Op::DescribeKafkaGroup => Required::Offsets,
+        Op::ListUsers | Op::DescribeSettings => Required::Inspection,
         Op::DescribeTopic | Op::MeasureTopic | Op::FindRoute => Required::AnyRight,
         Op::Publish | Op::SetKey | Op::DeleteKey => Required::Publish,
         Op::Pull
-        | Op::ListGroups
         | Op::PutGroup
-        | Op::DescribeGroup
         | Op::DeleteGroup
         | Op::PullGroup
         | Op::AcknowledgeGroup
-        | Op::ListDeliveries
         | Op::ListDead
         | Op::RetryDead
         | Op::DiscardDead
         | Op::ResetGroup
-        | Op::DescribeKafkaGroup
         | Op::ResetKafkaGroup
         | Op::StoreKafkaCommits
         | Op::ListKeys
@@ -97,6 +98,10 @@ fn required(endpoint: &Route) -> Required {
         | Op::SetAccessPolicy
         | Op::PutToken
         | Op::RemoveToken
+        | Op::RenewToken
+        | Op::RetireSecrets
+        | Op::ListAccounts
+        | Op::SetPassword
         | Op::Block
         | Op::Unblock => Required::Administration,
         other => panic!("the right for {other:?} is not listed"),
@@ -112,6 +117,18 @@ pub struct TestClient {
     pub rights: &'static [Required],
 }
 
+impl TestClient {
+    pub fn has(&self, required: Required) -> bool {
+        match required {
+            Required::Nothing | Required::Identity => true,
+            Required::OwnNames => self.rights != OBSERVER,
+            Required::Offsets => self.rights == OBSERVER || self.has(Required::Subscribe),
+            right => self.rights.contains(&right),
+        }
+    }
+}
+
+const OBSERVER: &[Required] = &[Required::AnyRight, Required::Offsets];
 /// All rights on the topic.
 const ALL: &[Required] = HOME.split_last().unwrap().1;
 const HOME: &[Required] = EVERYTHING.split_last().unwrap().1;
@@ -143,6 +160,7 @@ pub fn clients(server: &FakeApiServer) -> Vec<TestClient> {
         client("namespace that is not admitted", token("evil/worker"), None, &[]),
         client("granted", token("audit/reader"), None, &[Required::AnyRight, Required::Subscribe]),
         client("static token", Some(static_token()), None, &[Required::AnyRight, Required::Publish]),
+        client("observer", token("monitoring/lag"), None, OBSERVER),
         client("owner", token("shop/checkout"), None, ALL),
         client("home", token("hcube/worker"), None, HOME),
         client("administrator", Some(TOKEN.into()), None, EVERYTHING),
@@ -161,12 +179,14 @@ pub async fn start(server: &FakeApiServer) -> TestHypercube {
         TestHypercube::with_tls(3, Config { access, ..Config::default() }, |dir| server.write_keys(dir))
             .await;
     let grant = json!({"topics": ["shop.*"], "verbs": ["subscribe"], "to": ["audit/reader"]});
+    let observe = json!({"topics": ["shop.orders"], "verbs": [], "to": ["monitoring/lag"]});
     // Without effect: the topics of `shop` do not belong to `billing`.
     let foreign =
         json!({"topics": ["*"], "verbs": ["publish", "subscribe", "create", "delete"], "to": ["evil/*"]});
     let policy = json!({
         "namespaces": ["shop", "billing", "audit"],
-        "grants": {"shop/readers": grant, "billing/all": foreign},
+        "grants": {"shop/readers": grant, "billing/all": foreign, "shop/lag": observe},
+        "observing_grants": ["shop/lag"],
     });
     change(&cube, Method::PUT, "/v1/access", policy).await;
     put_token(&cube, "ci", &static_token(), "publish").await;
@@ -263,8 +283,7 @@ fn expected(required: Required, client: &TestClient) -> Option<&'static str> {
         (Required::Nothing, _) => None,
         (Required::Administration, _) => (!client.rights.contains(&required)).then_some("unauthorized"),
         (_, Some(code)) => Some(code),
-        (Required::Identity, None) => None,
-        (right, None) => (!client.rights.contains(&right)).then_some("forbidden"),
+        (right, None) => (!client.has(right)).then_some("forbidden"),
     }
 }
 

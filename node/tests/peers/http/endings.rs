@@ -205,10 +205,7 @@ async fn every_refused_kafka_request_is_in_the_audit_log() {
     let mut client = connect(&cube, &token).await;
     eventually("a coordinator", async || (client.commit("other", "g", 0).await != 14).then_some(())).await;
     take_audit_lines(IDENTITY);
-    // `DescribeLogDirs` leaves topics out instead.
-    for (key, _) in
-        super::kafka_refusals::WAYS.iter().filter(|(key, _)| format!("{key:?}") != "DescribeLogDirs")
-    {
+    for key in &super::kafka_refusals::TOPIC_REQUESTS {
         let code = super::kafka_refusals::attempt(&mut client, *key).await;
         assert_eq!(ErrorCode::from(code), ErrorCode::TopicAuthorizationFailed, "{key:?}");
         let lines = take_audit_lines(IDENTITY);

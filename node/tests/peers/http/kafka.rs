@@ -71,7 +71,14 @@ impl KafkaClient {
     /// A connection without a login.
     pub async fn with_tls(hypercube: &TestHypercube, address: SocketAddr, host: &str) -> Self {
         let ca = std::fs::read(hypercube.dir.path().join("ca.crt")).unwrap();
-        let mut tls = hcube_tls::client_config(Some(&ca)).unwrap();
+        Self::with_config(hcube_tls::client_config(Some(&ca)).unwrap(), address, host).await
+    }
+
+    pub async fn with_config(
+        mut tls: hcube_tls::rustls::ClientConfig,
+        address: SocketAddr,
+        host: &str,
+    ) -> Self {
         tls.alpn_protocols.clear();
         let socket = TcpStream::connect(address).await.unwrap();
         let name = host.to_owned().try_into().unwrap();
@@ -136,7 +143,7 @@ impl KafkaClient {
         self.try_receive(key, version).await.expect("an open connection")
     }
 
-    async fn try_receive(&mut self, key: ApiKey, version: i16) -> Option<Bytes> {
+    pub async fn try_receive(&mut self, key: ApiKey, version: i16) -> Option<Bytes> {
         let mut response = Bytes::from(self.receive_frame().await?);
         ResponseHeaderData::read(&mut response, response_header_version(key as i16, version)).unwrap();
         Some(response)

@@ -1,4 +1,4 @@
-//! Kafka's protocol refuses what HTTP refuses, and survives malformed requests.
+//! Kafka's protocol keeps the offsets of namespaces private, and survives malformed requests.
 
 use bytes::{BufMut as _, Bytes};
 use hcube_core::record::{Record, kafka};
@@ -9,27 +9,26 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::access::{Required, clients, create_topic, start, static_token};
+use super::access::{start, static_token};
 use super::kafka::KafkaClient;
 use super::tokens::{AUDIENCE, FakeApiServer};
 use crate::harness::{TestHypercube, eventually};
 
 const TOPIC: &str = "shop.orders";
 
-/// Every request about a topic, and the right that it needs.
-pub const WAYS: [(ApiKey, Required); 12] = [
-    (ApiKey::Metadata, Required::AnyRight),
-    (ApiKey::DescribeConfigs, Required::AnyRight),
-    (ApiKey::DescribeLogDirs, Required::AnyRight),
-    (ApiKey::Produce, Required::Publish),
-    (ApiKey::Fetch, Required::Subscribe),
-    (ApiKey::ListOffsets, Required::Subscribe),
-    (ApiKey::OffsetCommit, Required::Subscribe),
-    (ApiKey::CreateTopics, Required::Create),
-    (ApiKey::CreatePartitions, Required::Create),
-    (ApiKey::AlterConfigs, Required::Create),
-    (ApiKey::DeleteRecords, Required::Delete),
-    (ApiKey::DeleteTopics, Required::Delete),
+/// Requests that name the topic.
+pub const TOPIC_REQUESTS: [ApiKey; 11] = [
+    ApiKey::Metadata,
+    ApiKey::DescribeConfigs,
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::OffsetCommit,
+    ApiKey::CreateTopics,
+    ApiKey::CreatePartitions,
+    ApiKey::AlterConfigs,
+    ApiKey::DeleteRecords,
+    ApiKey::DeleteTopics,
 ];
 
 /// Sends a request about the topic, and returns its error code.
@@ -54,7 +53,10 @@ pub async fn attempt(client: &mut KafkaClient, key: ApiKey) -> i16 {
         }
         ApiKey::DescribeLogDirs => {
             let request = DescribeLogDirsRequestData::default().with_topics(None);
-            let listed = call!(4, request, DescribeLogDirsResponseData).results.remove(0).topics;
+            let response = call!(4, request, DescribeLogDirsResponseData);
+            let Some(listed) = response.results.first().map(|result| &result.topics) else {
+                return response.error_code;
+            };
             if listed.iter().any(|topic| topic.name == name) {
                 0
             } else {
@@ -143,27 +145,6 @@ async fn outcome(connections: &mut [KafkaClient], key: ApiKey) -> i16 {
         None
     })
     .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_request_checks_every_identity() {
-    let server = FakeApiServer::new();
-    let cube = start(&server).await;
-    let refusals = [ErrorCode::TopicAuthorizationFailed, ErrorCode::GroupAuthorizationFailed].map(i16::from);
-    for client in clients(&server) {
-        let mut connections = connect(&cube, &client.token.unwrap_or_default()).await;
-        assert_eq!(connections.is_empty(), client.refused.is_some(), "{}", client.name);
-        for (key, right) in WAYS.into_iter().filter(|_| client.refused.is_none()) {
-            let code = outcome(&mut connections, key).await;
-            assert_eq!(
-                refusals.contains(&code),
-                !client.rights.contains(&right),
-                "{key:?} by {}: {code}",
-                client.name
-            );
-        }
-        create_topic(&cube, &server).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,9 @@ use super::super::endpoint::{
 };
 use super::super::operation::OperationId;
 use super::{BODY, ROUTING, in_path, in_topic, json_body, json_response, parameter, problems, row};
-use crate::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
+use crate::accounts::{
+    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, UserList,
+};
 use crate::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, JoinServer, MemberStatus, Members, PatchCluster,
     PeerIdentity, ReadReplicas, Recovered, Removed, ScrubStatus, ServerSecrets, SetReadReplicas, SkipLost,
@@ -273,7 +275,7 @@ fn scrubs() -> Vec<Route> {
 }
 
 fn access() -> Vec<Route> {
-    let rules = |doc| response(200, doc, of::<AccessRules>());
+    let rules = |doc| response(200, doc, of::<AccessDetails>());
     let change = |further: &[Code]| problems(&[&[Code::DiskFull, Code::LimitReached], further, &ROUTING]);
     let in_token = || in_path("token", "Name of the token.");
     vec![
@@ -283,7 +285,7 @@ fn access() -> Vec<Route> {
             ..admin_row(OperationId::ListAccess, Method::GET, paths::ACCESS, "List the access rules")
         },
         Route {
-            request: json_body(of::<AccessPolicy>(), false),
+            request: json_body(of::<PolicyDefinition>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&BODY),
             ..admin_row(
@@ -295,7 +297,7 @@ fn access() -> Vec<Route> {
         },
         Route {
             parameters: vec![in_token()],
-            request: json_body(of::<PutToken>(), false),
+            request: json_body(of::<TokenDefinition>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&[&BODY[..], &[Code::InvalidName]].concat()),
             ..admin_row(OperationId::PutToken, Method::PUT, paths::TOKEN, "Create or replace a static token")
@@ -307,7 +309,43 @@ fn access() -> Vec<Route> {
             ..admin_row(OperationId::RemoveToken, Method::DELETE, paths::TOKEN, "Revoke a static token")
         },
         Route {
-            request: json_body(of::<BlockIdentity>(), false),
+            parameters: vec![in_token()],
+            request: json_body(of::<RenewToken>(), false),
+            responses: vec![rules(
+                "The access rules after the change. Previous secrets work until they expire.",
+            )],
+            problems: change(&[&BODY[..], &[Code::InvalidName]].concat()),
+            ..admin_row(OperationId::RenewToken, Method::POST, paths::RENEW_TOKEN, "Renew a static token")
+        },
+        Route {
+            parameters: vec![in_token()],
+            responses: vec![rules("The access rules after the change. Only the newest secret works.")],
+            problems: change(&[Code::InvalidName]),
+            ..admin_row(
+                OperationId::RetireSecrets,
+                Method::POST,
+                paths::RETIRE_SECRETS,
+                "Retire previous secrets",
+            )
+        },
+        Route {
+            responses: vec![response(200, "The users, with their ACLs.", of::<UserList>())],
+            problems: vec![Code::NotReady],
+            ..admin_row(OperationId::ListAccounts, Method::GET, paths::USERS, "List Kafka's users")
+        },
+        Route {
+            request: json_body(of::<SetPassword>(), false),
+            responses: vec![rules("The access rules after the change.")],
+            problems: change(&BODY),
+            ..admin_row(
+                OperationId::SetPassword,
+                Method::POST,
+                paths::PASSWORD,
+                "Create, change or delete a user",
+            )
+        },
+        Route {
+            request: json_body(of::<BlockTarget>(), false),
             responses: vec![rules(
                 "The access rules after the change. The identity can no longer do anything.",
             )],
@@ -315,7 +353,7 @@ fn access() -> Vec<Route> {
             ..admin_row(OperationId::Block, Method::POST, paths::BLOCK, "Block an identity")
         },
         Route {
-            request: json_body(of::<BlockIdentity>(), false),
+            request: json_body(of::<BlockTarget>(), false),
             responses: vec![rules("The access rules after the change.")],
             problems: change(&BODY),
             ..admin_row(OperationId::Unblock, Method::POST, paths::UNBLOCK, "Remove the block of an identity")

@@ -136,7 +136,7 @@ impl Request {
                 RequestProperties { route: ServedBy::Node(*node), ..write("force-metadata") }
             }
             // A late retry could revert a newer change, for example unblock an identity again.
-            Self::ChangeAccess(_) => write("change-access"),
+            Self::ChangeAccess(_) | Self::ChangeAccounts(_) => write("change-access"),
         }
     }
 
@@ -148,6 +148,7 @@ impl Request {
                 Isolation::Settled => feature::CUTS,
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
+            Self::ChangeAccounts(_) => feature::ACCOUNTS,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,
             Self::TimeIndex { .. } => feature::TIME_INDEX,
@@ -209,6 +210,7 @@ impl Request {
             | Self::MetadataStatus { .. }
             | Self::ForceMetadata { .. }
             | Self::ChangeAccess(_)
+            | Self::ChangeAccounts(_)
             | Self::PutGroup { .. }
             | Self::DeleteGroup { .. }
             | Self::Repair { .. }
@@ -277,6 +279,7 @@ impl Request {
             }
             Self::Coordinate { body, .. } => 256 + body.len(),
             Self::ChangeAccess(change) => 256 + change.encoded_bytes(),
+            Self::ChangeAccounts(change) => 256 + change.encoded_bytes(),
             Self::Consume(consume) => 256 + consume.changes.len() * size_of::<GroupChange>(),
             Self::PauseCommits { topics, .. } => 256 + size_of_val(&topics[..]),
             Self::SlotOffsets { partitions, .. } | Self::SlotEnds { partitions, .. } => {

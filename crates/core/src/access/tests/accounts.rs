@@ -1,0 +1,190 @@
+//! Tests of users, ACLs, observers and renewals.
+
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+use crate::codec::Reader;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Rules {
+    access: Arc<Access>,
+    accounts: Arc<Accounts>,
+}
+
+impl Rules {
+    /// Also encodes and decodes the change and the result.
+    fn apply(&mut self, change: impl Into<AccountChange>) -> Result<u64, AccessTooLarge> {
+        let change = change.into();
+        let mut bytes = Vec::new();
+        change.write(&mut bytes);
+        let version = self.accounts.apply(&mut self.access, change.clone());
+        self.accounts.write(&mut bytes);
+        let mut reader = Reader::new(bytes.into());
+        assert_eq!(AccountChange::read(&mut reader), Ok(change));
+        assert_eq!(Accounts::read(&mut reader).as_ref(), Ok(&*self.accounts));
+        version
+    }
+
+    fn allows(&self, who: &str, action: Action, resource: Resource<'_>) -> bool {
+        Authorizer { access: &self.access, accounts: &self.accounts, home: HOME }
+            .authorize(&parsed(who), action, resource)
+            .is_ok()
+    }
+}
+
+fn allow_all(principal: &str, name: &str) -> Acl {
+    Acl {
+        principal: principal.into(),
+        resource: AclResource::Topic,
+        pattern: AclPattern::Literal,
+        name: name.into(),
+        permission: AclPermission::Allow,
+        operation: AclOperation::All,
+    }
+}
+
+#[test]
+fn acls_apply_only_to_users_and_a_namespace_lets_others_observe_only_its_own_topics() {
+    let mut rules = Rules::default();
+    let grants = [(parsed("shop/lag"), grant("*", "", "monitoring/*"))].into();
+    let change = AccessChange::SetPolicy { namespaces: admitted("shop"), grants, quotas: Quotas::default() };
+    rules
+        .apply(AccountChange::Rules {
+            change: change.clone(),
+            token_observes: false,
+            observing_grants: words("shop/lag"),
+        })
+        .unwrap();
+    rules
+        .apply(AccountChange::AddAcls(vec![allow_all("User:*", "*"), allow_all("monitoring/lag", "*")]))
+        .unwrap();
+    let name = parsed("orders");
+    let topic = |owner| Resource::Topic(TargetTopic { name: &name, owner: Some(owner) });
+    assert_eq!(
+        ["shop", "billing", ""].map(|owner| rules.allows("monitoring/lag", Action::Observe, topic(owner))),
+        [true, false, false]
+    );
+    assert_eq!(
+        ["monitoring/lag", "User:a"].map(|who| rules.allows(who, Action::Read, topic("shop"))),
+        [false, true]
+    );
+    let groups = crate::topic::kafka_groups_topic();
+    assert!(!rules.allows(
+        "User:a",
+        Action::Read,
+        Resource::Topic(TargetTopic { name: &groups, owner: Some("") })
+    ));
+    rules.apply(change).unwrap();
+    assert!(
+        !rules.allows("monitoring/lag", Action::Observe, topic("shop")),
+        "an older operator removes the right"
+    );
+}
+
+#[test]
+fn previous_secrets_stay_until_they_expire_or_their_token_ends() {
+    let name: Name = parsed("ci");
+    let mut rules = Rules::default();
+    let renew = |byte, now_ms| AccountChange::RenewToken {
+        name: name.clone(),
+        secret: TokenSecret { sha256: [byte; 32], expires_at_ms: None },
+        now_ms,
+    };
+    let mut secrets_after = |change: AccountChange| {
+        let version = rules.apply(change.clone());
+        assert_eq!(rules.apply(change), version, "a repetition has no effect");
+        Vec::from_iter(rules.accounts.secrets(&rules.access, &name).map(|secret| secret.sha256[0]))
+    };
+    let put = AccessChange::PutToken { name: name.clone(), token: token("*", "publish", Some(NOW_MS)) };
+    assert!(secrets_after(renew(1, 0)).is_empty());
+    assert_eq!(secrets_after(put.clone().into()), [7]);
+    assert_eq!(secrets_after(renew(1, 0)), [1, 7]);
+    assert_eq!(secrets_after(renew(2, 0)), [2, 1, 7]);
+    assert_eq!(secrets_after(renew(3, NOW_MS)), [3, 2, 1]);
+    assert_eq!(secrets_after(AccountChange::RetireSecrets(name.clone())), [3]);
+    assert_eq!(secrets_after(renew(4, 0)), [4, 3]);
+    assert_eq!(secrets_after(put.into()), [7]);
+    assert_eq!(secrets_after(renew(5, 0)), [5, 7]);
+    assert_eq!(secrets_after(AccountChange::NoteUse(vec![[5; 32], [9; 32]], 1)), [5, 7]);
+    assert!(secrets_after(AccessChange::RemoveToken { name: name.clone() }.into()).is_empty());
+    assert_eq!(*rules.accounts, Accounts::default());
+}
+
+#[test]
+fn beyond_the_limit_nothing_changes_but_blocks_and_removals_work() {
+    let acls = |numbers: std::ops::Range<u32>| {
+        numbers.map(|number| allow_all(&format!("User:{number:035}"), &"t".repeat(76))).collect()
+    };
+    let mut rules = Rules::default();
+    assert_eq!(rules.apply(AccountChange::AddAcls(acls(0..8190))), Ok(1));
+    let before = rules.clone();
+    assert_eq!(rules.apply(AccountChange::AddAcls(acls(8190..8192))), Err(AccessTooLarge));
+    assert!(rules == before);
+    assert_eq!(rules.apply(AccountChange::SetBlocked(UserName::new(&"x".repeat(255)).unwrap(), true)), Ok(2));
+    assert_eq!(rules.apply(AccountChange::RemoveAcls(acls(0..1))), Ok(3));
+}
+
+fn any_acl() -> impl Strategy<Value = Acl> {
+    let parts = (
+        "User:[ab*]",
+        "[aéè]{1,3}|\\*",
+        select(AclPattern::VALUES),
+        select(AclPermission::VALUES),
+        select(&AclOperation::VALUES[..3]),
+    );
+    parts.prop_map(|(principal, name, pattern, permission, operation)| Acl {
+        pattern,
+        permission,
+        operation,
+        ..allow_all(&principal, &name)
+    })
+}
+
+proptest! {
+    #[test]
+    fn the_index_decides_like_a_search_of_all_acls(acls in prop::collection::vec(any_acl(), 0..16), name in "[aéè]{1,4}") {
+        let mut rules = Rules::default();
+        rules.apply(AccountChange::AddAcls(acls.clone())).unwrap();
+        let applies = |acl: &&Acl| acl.principal != "User:b" && acl.operation != AclOperation::Write && acl.covers(&name);
+        let found: BTreeSet<_> = acls.iter().filter(applies).map(|acl| acl.permission).collect();
+        let decided = rules.accounts.acls.decide(&parsed("User:a"), AclOperation::Read, (AclResource::Topic, &name));
+        prop_assert_eq!(decided.is_ok(), found == [AclPermission::Allow].into());
+        rules.apply(AccountChange::RemoveAcls(acls)).unwrap();
+        prop_assert_eq!(&*rules.accounts, &Accounts::default());
+    }
+
+    #[test]
+    fn damaged_bytes_are_refused_or_encode_again(acls in prop::collection::vec(any_acl(), 0..4), at: prop::sample::Index, byte in 0u8..9) {
+        let mut bytes = Vec::new();
+        AccountChange::AddAcls(acls).write(&mut bytes);
+        *at.get_mut(&mut bytes) = byte;
+        let _ = Accounts::read(&mut Reader::new(bytes[1..].to_vec().into()));
+        if let Ok(change) = AccountChange::read(&mut Reader::new(bytes.into())) {
+            prop_assert!(Rules::default().apply(change).is_ok());
+        }
+    }
+
+    #[test]
+    fn each_listed_name_leads_back_to_its_group(
+        owners in prop::array::uniform2("|shop|token:[a.]{1,3}|User:[é.]{1,3}"), name in "(\\.\\.|shop|TOKEN1\\.a|é){1,4}", observes: bool,
+    ) {
+        let [own, other] = owners.each_ref().map(|owner| scope_of_owner(owner));
+        prop_assert_eq!(&owner_of_scope(&own), &owners[0]);
+        let stored = join_scope(&other, &name);
+        let (scope, name) = split_scope(&stored);
+        prop_assert!(other.is_empty() || other == scope);
+        let names = ScopedNames { scope: &own, observes };
+        match names.show(scope, name) {
+            Some(listed) => prop_assert_eq!(names.resolve(&listed), (scope, name)),
+            None => prop_assert!(!observes && scope != own),
+        }
+    }
+
+    #[test]
+    fn principals_keep_their_text(text in "(User:|token:|shop/|https://a#)?.{0,6}") {
+        prop_assert!(text.parse::<Principal>().ok().is_none_or(|principal| principal.to_string() == text));
+    }
+}
