@@ -46,7 +46,7 @@ impl MissingPods {
     /// Lets time pass in tests.
     #[cfg(test)]
     pub fn age(&self, seconds: i64) {
-        let mut all = self.0.lock().unwrap();
+        let mut all = self.0.lock();
         all.values_mut().flat_map(|missing| missing.since.values_mut()).for_each(|since| *since -= seconds);
     }
 }
