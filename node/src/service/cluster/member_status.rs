@@ -175,6 +175,7 @@ pub(crate) mod tests {
         let held = meta.shards().filter(|(_, placement)| placement.replica_on(NodeId(1)).is_some());
         let status = Status {
             compactions: hcube_broker::CompactionCounts::default(),
+            damage: Default::default(),
             compaction_behind_ms: 0,
             node: NodeId(1),
             vertex: Vertex(0),
