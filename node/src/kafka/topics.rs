@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hcube_api::topics::{Partitioner, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
-use hcube_core::access::Action;
+use hcube_core::access::{Action, Resource};
 use hcube_core::feature;
 use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
@@ -18,6 +18,7 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::request::KafkaContext;
+use crate::service::access::caller::Caller;
 use crate::service::topics::ChangedTopic;
 use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
 
@@ -130,10 +131,15 @@ pub(super) async fn delete(
         let id = if topic.name.is_some() { KafkaUuid::ZERO } else { topic.topic_id };
         TopicKey::new(topic.name.unwrap_or_default(), id)
     });
+    let mut broker = context.broker.clone();
+    // As in Kafka, this ACL on the cluster covers all topics. That of the groups stays reserved.
+    if broker.caller.is_user() && broker.authorize(Action::Delete, Resource::Cluster).is_ok() {
+        broker.caller = Arc::new(Caller::anyone());
+    }
     let mut responses = Vec::new();
     for key in named.chain(either) {
-        let result = match key.find(&context.broker, Action::Describe).await {
-            Ok(topic) => context.broker.delete_topic(&topic.name).await.map_err(Into::into),
+        let result = match key.find(&broker, Action::Describe).await {
+            Ok(topic) => broker.delete_topic(&topic.name).await.map_err(Into::into),
             Err(error) => Err(error),
         };
         context.audit("DeleteTopics", &key.text, result.as_ref().map(drop));
