@@ -176,7 +176,7 @@ function flowPath({ from, to, slots }, view) {
  */
 function brokenLink({ a, b, isLossy, title }, view) {
   const [from, to] = [view.at(a), view.at(b)];
-  const bend = digitBetween(a, b) >= 0 ? 0 : 0.2;
+  const bend = digitBetween(a, b) >= 0 ? 0 : 0.1;
   const d = arc(from, to, bend);
   const [x, y] = [(from.x + to.x + (to.y - from.y) * bend) / 2, (from.y + to.y - (to.x - from.x) * bend) / 2];
   return h("g", { key: `broken ${a} ${b}`, class: `broken ${isLossy ? "lossy" : ""}`, role: "img", "aria-label": title },

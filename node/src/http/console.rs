@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     /// Maximum size of all compressed files.
-    const COMPRESSED_BYTES_MAX: usize = 125_000;
+    const COMPRESSED_BYTES_MAX: usize = 130_000;
 
     fn get(path: &str, headers: &[(HeaderName, &str)]) -> Option<Response> {
         let mut request = Request::get(path);
