@@ -17,15 +17,14 @@ use crate::protocol::observations::{Illness, LinkQuality, Observations, Observed
 
 /// The first tick after this many milliseconds is a beat.
 const BEAT_MS: u64 = 180;
-/// A process is busy if two ticks are this far apart, and for some beats after that.
-const BUSY_MS: u64 = 150;
-const BUSY_BEATS: u64 = 3;
+/// The rest of the time between two ticks was spent waiting for the processor.
+const TICK_MS: u64 = 100;
 /// Repeated waits of this length for the processor mean overload. So do such waits for most disks.
 const OVERLOAD_MS: u64 = 400;
 const OVERLOAD_BEATS: u64 = 50;
 /// A link is silent after this many beats without a frame.
 const SILENT_BEATS: u32 = 8;
-const OVERLOADED_SILENT_BEATS: u32 = 20;
+const OVERLOADED_SILENT_BEATS: u32 = 13;
 /// A write has stalled after this many beats.
 const STALLED_BEATS: u64 = 8;
 /// The same if no other peer has written anything to compare it with.
@@ -45,7 +44,11 @@ pub(crate) struct Vitals {
     beat: u64,
     beat_ms: u64,
     tick_ms: Option<u64>,
-    busy_until: u64,
+    /// Whether events have been waiting ever since the last tick, and for how long before it.
+    is_busy: bool,
+    busy_ms: u64,
+    /// How long events may have waited in this process, for each of the last beats.
+    lags_ms: [u64; 3],
     /// The beat of the last long wait for the processor.
     starved_at: Option<u64>,
     overloaded_until: u64,
@@ -64,9 +67,8 @@ impl Vitals {
     /// Returns whether [`Self::beat`] is due.
     pub fn tick(&mut self, now_ms: u64) -> bool {
         let gap_ms = self.tick_ms.replace(now_ms).map_or(0, |before| now_ms.saturating_sub(before));
-        if gap_ms >= BUSY_MS {
-            self.set_busy();
-        }
+        self.busy_ms = if std::mem::take(&mut self.is_busy) { self.busy_ms + gap_ms } else { 0 };
+        self.lags_ms[0] = self.lags_ms[0].max(self.busy_ms).max(gap_ms.saturating_sub(TICK_MS));
         if gap_ms >= OVERLOAD_MS
             && self.starved_at.replace(self.beat).is_some_and(|at| self.beat < at + OVERLOAD_BEATS)
         {
@@ -81,7 +83,8 @@ impl Vitals {
         self.beat_ms = now_ms;
         self.links.retain(|node, link| link.level.is_some() || mates.contains(node));
         self.mates = mates;
-        self.disk.beat(now_ms, self.is_busy(now_ms), is_disk_full);
+        self.disk.beat(now_ms, self.lag_ms(now_ms), is_disk_full);
+        self.lags_ms = [0, self.lags_ms[0], self.lags_ms[1]];
         if self.are_most_disks_slow() {
             self.overloaded_until = self.beat + OVERLOAD_BEATS;
         }
@@ -96,7 +99,7 @@ impl Vitals {
     }
 
     pub fn set_busy(&mut self) {
-        self.busy_until = self.beat + BUSY_BEATS;
+        self.is_busy = true;
     }
 
     /// Returns whether requests may use the link. After a silence, a frame has to arrive first.
@@ -115,10 +118,10 @@ impl Vitals {
 
     /// Handles a frame, or with `None` a part of one. Returns the feature level of the peer if this ends the silence of its link.
     pub fn received(&mut self, now_ms: u64, from: NodeId, frame: Option<&Frame>) -> Option<u32> {
-        let is_busy = self.is_busy(now_ms);
+        let lag_ms = self.lag_ms(now_ms);
         let link = self.links.get_mut(&from)?;
         if let Some(Frame::Pulse(pulse)) = frame {
-            link.pulse_arrived(now_ms, pulse, is_busy);
+            link.pulse_arrived(now_ms, pulse, lag_ms);
         }
         let was_silent = link.heard(frame.map_or(0, Frame::expected_bytes));
         link.level.filter(|_| was_silent)
@@ -137,7 +140,7 @@ impl Vitals {
                 sent_ms: now_ms,
                 illness: self.illness,
                 declines_leadership,
-                is_busy: self.is_busy(now_ms),
+                lag_ms: self.lag_ms(now_ms),
                 misses_frames: link.misses_frames(),
                 delays: link.delays(),
                 has_delays_elsewhere: 2 * (suspected - usize::from(link.is_suspected())) >= count,
@@ -208,8 +211,9 @@ impl Vitals {
         }
     }
 
-    fn is_busy(&self, now_ms: u64) -> bool {
-        self.beat < self.busy_until || self.tick_ms.is_some_and(|tick_ms| now_ms >= tick_ms + BUSY_MS)
+    fn lag_ms(&self, now_ms: u64) -> u64 {
+        let overdue_ms = self.tick_ms.map_or(0, |tick_ms| now_ms.saturating_sub(tick_ms + TICK_MS));
+        self.lags_ms.into_iter().fold(overdue_ms, u64::max)
     }
 
     /// A single link does not show which of its ends is at fault.
@@ -260,7 +264,10 @@ impl Vitals {
             // Links that break again and again look lossy in between.
             self.illness.filter(|illness| illness.affects_links()).or(Some(Illness::LossyLinks))
         } else {
-            self.disk_symptom(now_ms)
+            // The writes of a stall look slow for some seconds after it.
+            let was_stalled = self.illness == Some(Illness::DiskStalled)
+                && self.disk.slowest_ms() >= Some(STALLED_BEATS * BEAT_MS);
+            self.disk_symptom(now_ms).filter(|symptom| !was_stalled || *symptom != Illness::DiskSlow)
         };
         if symptom.is_some() {
             if self.beat >= self.ill_until {

@@ -66,8 +66,8 @@ pub struct Pulse {
     pub illness: Option<Illness>,
     /// Whether the sender is shutting down or has a full disk.
     pub declines_leadership: bool,
-    /// Whether the sender lacks processor time, which explains late frames.
-    pub is_busy: bool,
+    /// How long the sender has recently waited for the processor, which explains late frames.
+    pub lag_ms: u64,
     /// Whether the frames of the receiver have stopped arriving.
     pub misses_frames: bool,
     /// How often they were held up recently.

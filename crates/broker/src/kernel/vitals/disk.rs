@@ -18,8 +18,8 @@ struct StartedWrite {
 #[derive(Debug, Clone, Copy)]
 struct DiskSample {
     slowest_ms: u64,
-    /// The time may have been spent waiting for the processor.
-    was_busy: bool,
+    /// This part of it may have been spent waiting for the processor.
+    lag_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl DiskMeter {
         }
     }
 
-    pub(super) fn beat(&mut self, now_ms: u64, was_busy: bool, is_full: bool) {
+    pub(super) fn beat(&mut self, now_ms: u64, lag_ms: u64, is_full: bool) {
         self.beat += 1;
         if is_full {
             // These writes wait for space.
@@ -53,7 +53,7 @@ impl DiskMeter {
         }
         let waiting_ms = (self.wait_beats() > 1).then(|| self.wait_ms(now_ms));
         let slowest_ms = self.finished_ms.take().max(waiting_ms);
-        self.samples.push_front(slowest_ms.map(|slowest_ms| DiskSample { slowest_ms, was_busy }));
+        self.samples.push_front(slowest_ms.map(|slowest_ms| DiskSample { slowest_ms, lag_ms }));
         self.samples.truncate(WINDOW_BEATS);
     }
 
@@ -72,8 +72,9 @@ impl DiskMeter {
 
     /// The median of the slowest write of each beat.
     pub(super) fn typical_ms(&self) -> Option<u64> {
-        let samples = self.samples.iter().flatten().filter(|sample| !sample.was_busy);
-        let mut times: Vec<u64> = samples.map(|sample| sample.slowest_ms).collect();
+        let samples = self.samples.iter().flatten();
+        let mut times: Vec<u64> =
+            samples.map(|sample| sample.slowest_ms.saturating_sub(sample.lag_ms)).collect();
         times.sort_unstable();
         (times.len() >= SAMPLES_MIN).then(|| times[times.len() / 2])
     }

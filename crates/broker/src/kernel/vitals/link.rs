@@ -5,7 +5,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use crate::protocol::observations::Pulse;
 
 /// A pulse is late if it takes this much longer than the fastest ones. TCP repeats a packet after 200 ms.
-const LATE_MS: i64 = 150;
+const LATE_MS: u64 = 150;
 /// The fastest time grows by this much with each pulse, to follow clocks and routes.
 const DRIFT_MS: i64 = 6;
 /// A link is lossy with this many separate delays in 64 pulses.
@@ -25,7 +25,7 @@ const ALARM_BEATS: [u32; 4] = [2, 12, 25, 50];
 pub(super) struct LinkMeter {
     /// The feature level of the peer, while a connection is open.
     pub level: Option<u32>,
-    /// The last pulse on this connection.
+    /// The last pulse on this connection. The illness outlasts the connection.
     pub pulse: Pulse,
     pub is_silent: bool,
     /// Beats since the link became silent while it was open.
@@ -48,13 +48,19 @@ pub(super) struct LinkMeter {
 impl LinkMeter {
     pub fn connect(&mut self, level: u32) {
         self.level = Some(level);
-        self.quiet_beats = 0;
+        if !self.is_silent {
+            self.quiet_beats = 0;
+        }
     }
 
     /// The next connection may lead to another process, with another clock.
     pub fn disconnect(&mut self) {
-        self.level = None;
-        self.pulse = Pulse::default();
+        // Under overload, the connection can time out before enough beats have passed.
+        if self.level.take().is_some() && self.quiet_beats >= PAUSE_BEATS && !self.is_silent {
+            self.is_silent = true;
+            self.vanished_beats = Some(0);
+        }
+        self.pulse = Pulse { illness: self.pulse.illness, ..Pulse::default() };
         self.fastest_ms = None;
         self.unheard_beats = 0;
     }
@@ -66,8 +72,14 @@ impl LinkMeter {
         self.quiet_beats = self.quiet_beats.saturating_add(1);
         self.unheard_beats = self.unheard_beats.saturating_add(self.pulse.misses_frames.into());
         self.vanished_beats = self.vanished_beats.map(|beats| beats.saturating_add(1));
-        let is_paused = self.level.is_some() && self.quiet_beats >= PAUSE_BEATS;
-        self.unsteady_beats = if is_paused { UNSTEADY_BEATS } else { self.unsteady_beats.saturating_sub(1) };
+        let is_paused = self.level.is_some()
+            && !self.is_silent
+            && self.quiet_beats.max(self.unheard_beats) >= PAUSE_BEATS;
+        self.unsteady_beats = if is_paused || self.has_vanished() {
+            UNSTEADY_BEATS
+        } else {
+            self.unsteady_beats.saturating_sub(1)
+        };
         if self.is_silent
             || self.quiet_beats.max(self.unheard_beats) <= silent_beats
             || failpoints::is_enabled(Failpoint::SilenceIgnored)
@@ -94,17 +106,19 @@ impl LinkMeter {
         std::mem::take(&mut self.is_silent)
     }
 
-    /// `is_busy`: the pulse may have waited in this process.
-    pub fn pulse_arrived(&mut self, now_ms: u64, pulse: &Pulse, is_busy: bool) {
+    /// The pulse may have waited for `lag_ms` in this process.
+    pub fn pulse_arrived(&mut self, now_ms: u64, pulse: &Pulse, lag_ms: u64) {
         let took_ms = now_ms.wrapping_sub(pulse.sent_ms).cast_signed();
         let fastest_ms = self.fastest_ms.map_or(took_ms, |ms| ms.saturating_add(DRIFT_MS).min(took_ms));
         self.fastest_ms = Some(fastest_ms);
-        if pulse.is_busy {
+        if pulse.lag_ms >= self.pulse.lag_ms.saturating_add(LATE_MS) {
             // The sender notices its pause only afterwards.
             self.late &= !1;
         }
-        let is_late = took_ms.saturating_sub(fastest_ms) >= LATE_MS;
-        let is_explained = is_busy || pulse.is_busy || self.loaded_beats > 0 || self.bytes >= LOADED_BYTES;
+        // A frame waits for the processor more than once on its way.
+        let excused_ms = lag_ms.saturating_add(pulse.lag_ms).saturating_mul(2);
+        let is_late = took_ms.abs_diff(fastest_ms).saturating_sub(excused_ms) >= LATE_MS;
+        let is_explained = self.loaded_beats > 0 || self.bytes >= LOADED_BYTES;
         self.late = self.late << 1 | u64::from(is_late && !is_explained);
         self.pulse = Pulse { padding: Vec::new(), ..*pulse };
     }

@@ -53,7 +53,8 @@ fn late_pulses_mean_lost_packets_only_without_another_explanation() {
     for (pulse, is_busy, expected) in [
         (Pulse::default(), false, Some(Illness::LossyLinks)),
         (Pulse::default(), true, None),
-        (Pulse { is_busy: true, ..Pulse::default() }, false, None),
+        (Pulse { lag_ms: 20, ..Pulse::default() }, false, Some(Illness::LossyLinks)),
+        (Pulse { lag_ms: 100, ..Pulse::default() }, false, None),
         (Pulse { has_delays_elsewhere: true, ..Pulse::default() }, false, None),
         (Pulse { padding: vec![0; 1 << 20], ..Pulse::default() }, false, None),
     ] {
@@ -107,4 +108,12 @@ fn the_survivor_of_stopped_peers_recovers_at_once() {
     OTHERS.into_iter().for_each(|node| observer.vitals.link_down(node));
     assert_eq!(observer.beats_to_recover(), 1);
     assert_eq!(observer.vitals.silence_alarms, 0);
+}
+
+#[test]
+fn links_that_time_out_between_few_beats_are_silent_too() {
+    let mut observer = Observer::new();
+    (0..6).for_each(|_| assert_eq!(observer.beat(), []));
+    OTHERS.into_iter().for_each(|node| observer.vitals.link_down(node));
+    assert_eq!(observer.beats_to_recover(), 50);
 }
