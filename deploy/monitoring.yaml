@@ -359,6 +359,15 @@ spec:
           summary: '{{ $labels.namespace }}/{{ $labels.pod }} cannot read the signing keys of {{ $labels.issuer }}'
           description: 'Clients can still connect, until the issuer signs tokens with a new key. The log of the pod has the cause.'
           runbook_url: docs/runbooks.md#hypercubesigningkeysold
+      - alert: HypercubeTokenExpires
+        expr: max by (namespace, hypercube, token) (hcube_token_expiry_time_seconds) - time() < 14 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Token {{ $labels.token }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is in use and expires in {{ $value | humanizeDuration }}'
+          description: 'Run `hcube token renew`, give the new secret to its clients, and run `hcube token retire`.'
+          runbook_url: docs/runbooks.md#hypercubetokenexpires
   # Metrics of the operator.
   - name: hcube-operator
     rules:

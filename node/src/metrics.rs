@@ -22,6 +22,7 @@ mod http;
 mod kafka_groups;
 mod series;
 mod threads;
+mod tokens;
 mod topics;
 mod transactions;
 mod zones;
@@ -58,7 +59,7 @@ pub struct Metrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
     pub(crate) auth: AuthMetrics,
-    pub(crate) tokens: auth::TokenMetrics,
+    pub(crate) tokens: tokens::TokenMetrics,
     pub(crate) consumer_groups: GroupMetrics,
     pub(crate) kafka_groups: KafkaGroupMetrics,
     requests: Family<RequestLabels, Counter>,
@@ -132,7 +133,7 @@ impl Metrics {
         let mut registry = Registry::with_prefix("hcube");
         let http = HttpMetrics::register(registry.sub_registry_with_prefix("http"));
         let auth = AuthMetrics::register(registry.sub_registry_with_prefix("signing_keys"));
-        let tokens = auth::TokenMetrics::register(registry.sub_registry_with_prefix("token"));
+        let tokens = tokens::TokenMetrics::register(registry.sub_registry_with_prefix("token"));
         let consumer_groups = GroupMetrics::register(registry.sub_registry_with_prefix("group"));
         let kafka_groups = KafkaGroupMetrics::register(registry.sub_registry_with_prefix("kafka_group"));
         let mut metrics = Self {

@@ -259,7 +259,7 @@ mod tests {
             ("hcube subscribe t --new", "--from latest"),
             ("hcube subscribe t -o start", "--from start"),
             ("hcube -o json topic consume t", "hcube subscribe TOPIC"),
-            ("hcube auth can-i read t", "use subscribe"),
+            ("hcube auth can-i consume t", "use subscribe"),
             ("hcube delete topic t", "hcube topic delete TOPIC"),
             ("hcube group create workers", "hcube group list"),
             ("hcube kv put t k v", "hcube set"),

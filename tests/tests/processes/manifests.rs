@@ -98,6 +98,7 @@ fn metrics_of_peers() -> Vec<RegisteredMetric> {
         ("node/src/metrics/kafka_groups.rs", "hcube_kafka_group"),
         ("node/src/metrics/http.rs", "hcube_http"),
         ("node/src/metrics/auth.rs", "hcube_signing_keys"),
+        ("node/src/metrics/tokens.rs", "hcube_token"),
     ];
     files.into_iter().flat_map(|(path, prefix)| registered(path, prefix)).collect()
 }

@@ -123,16 +123,17 @@ spec:
                   type: array
                   x-kubernetes-list-type: set
                 verbs:
-                  description: "What is allowed: publish, subscribe, create and delete. Each of them includes reading the description of a topic."
+                  description: "What is allowed: publish, subscribe, create, delete and observe. Each of them includes reading the description of a topic."
                   items:
-                    description: What a grant allows.
+                    description: What a grant or a static token allows.
                     enum:
                       - publish
                       - subscribe
                       - create
                       - delete
+                      - observe
                     type: string
-                  maxItems: 4
+                  maxItems: 5
                   minItems: 1
                   type: array
                   x-kubernetes-list-type: set

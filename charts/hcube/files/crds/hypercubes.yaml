@@ -102,6 +102,30 @@ spec:
                       x-kubernetes-list-map-keys:
                         - url
                       x-kubernetes-list-type: map
+                    kafkaListeners:
+                      description: Further ports for Kafka's users, whose rights are ACLs. Both are off by default. A change restarts the peers one at a time.
+                      nullable: true
+                      properties:
+                        certificates:
+                          description: Port 9093 requires a client certificate, whose subject is the user. A Service of the type NodePort lacks this port.
+                          nullable: true
+                          properties:
+                            caSecretName:
+                              description: Secret in the same namespace, whose key `ca.crt` has the authorities of the clients. Its content can change without a restart.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                            - caSecretName
+                          type: object
+                        plaintext:
+                          description: Who may use the port without TLS.
+                          enum:
+                            - Login
+                            - Anonymous
+                          nullable: true
+                          type: string
+                      type: object
                     quotas:
                       default:
                         default: {}
@@ -163,7 +187,7 @@ spec:
                                 nullable: true
                                 type: integer
                             type: object
-                          description: Limits by namespace. They precede the default.
+                          description: Limits by namespace, or for `token:NAME` and `User:NAME`. They precede the default.
                           maxProperties: 256
                           type: object
                       type: object
