@@ -24,7 +24,7 @@ const FLOWS_SHOWN_MAX = 16;
 
 /** The caption of a running peer with a finding. @type {Record<string, string>} */
 const ILLNESSES = {
-  "peer-silent": "silent", "packet-loss": "lossy", "disk-stalled": "disk hangs", "disk-slow": "slow disk", "disk-almost-full": "low space",
+  "peer-silent": "silent", "peer-cut-off": "cut off", "packet-loss": "lossy", "disk-stalled": "disk hangs", "disk-slow": "slow disk", "disk-almost-full": "low space",
   "disk-full": "disk full", "damage": "damage", "log-lost": "damage", "clock-off": "clock off",
 };
 

@@ -388,6 +388,7 @@ fn prometheus_text(open_metrics: &str) -> String {
             ["#", keyword, name, rest] if is_counter => {
                 out.extend(["# ", keyword, " ", name, "_total ", rest]);
             }
+            [name, value] if name.ends_with("{}") => out.extend([name.trim_end_matches("{}"), " ", value]),
             _ => out.push_str(line),
         }
         out.push('\n');

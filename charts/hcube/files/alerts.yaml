@@ -57,8 +57,13 @@ groups:
         description: 'Other peers have taken over, but the cluster tolerates fewer failures. `kubectl -n {{ $labels.namespace }} get pods -l app.kubernetes.io/instance={{ $labels.hypercube }}` shows the pod.'
         runbook_url: docs/runbooks.md#hypercubepeerdown
     - alert: HypercubePeerCutOff
-      expr: max without (cause) (hypercube:findings{cause="peer-down"}) and on (namespace, hypercube, peer) hcube_health_reports
-      for: 2m
+      # Its links may work for moments.
+      expr: |-
+        max without (cause) (
+          max_over_time(hypercube:findings{cause="peer-cut-off"}[2m])
+          or hypercube:findings{cause="peer-down"} and on (namespace, hypercube, peer) hcube_health_reports
+        )
+      for: 4m
       labels:
         severity: warning
       annotations:

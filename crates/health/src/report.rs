@@ -13,6 +13,8 @@ pub struct PeerFacts {
     pub links: BTreeMap<Label, LinkFact>,
     /// Whether most of its links are lossy, while those between other peers are not.
     pub loses_packets: bool,
+    /// The peers that say that they have lost most of their links in the last seconds. This one may be among them.
+    pub cut_off: Vec<Label>,
     pub disk: DiskFacts,
     pub data: DataFacts,
     /// Positive if its clock is ahead of the others.

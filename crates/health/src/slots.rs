@@ -12,7 +12,14 @@ pub(crate) fn check(cluster: &Cluster, reports: &ReportedFacts, health: &mut Clu
         cluster.slots.iter().map(|slot| u32::from(has(slot))).sum::<u32>()
     };
     let desired = usize::from(cluster.replication).min(cluster.members.len());
-    let under_replicated = count(&|slot| available_replicas(slot, reports) < desired);
+    let cut_off: Vec<&Label> = health
+        .findings
+        .iter()
+        .filter(|it| cause::PEER_CUT_OFF.explains(it))
+        .flat_map(|it| &it.peers)
+        .collect();
+    let is_available = |peer: &&Label| reports.contains_key(peer) && !cut_off.contains(peer);
+    let under_replicated = count(&|slot| complete_replicas(slot).filter(is_available).count() < desired);
     health.slots_under_replicated = under_replicated.max(cluster.rebalance.under_replicated);
     health.slots_without_leader = count(&|slot| slot.leader.is_none());
     let lost = count(&|slot| slot.majority_lost);
@@ -41,7 +48,7 @@ pub(crate) fn check(cluster: &Cluster, reports: &ReportedFacts, health: &mut Clu
 }
 
 /// A leaving replica counts until its successor has arrived.
-fn available_replicas(slot: &SlotPlacement, reports: &ReportedFacts) -> usize {
+fn complete_replicas(slot: &SlotPlacement) -> impl Iterator<Item = &Label> {
     let votes = |peer: &&Label| !slot.readers.contains(peer) && !slot.arriving.contains(peer);
-    slot.replicas.iter().filter(votes).chain(&slot.leaving).filter(|peer| reports.contains_key(peer)).count()
+    slot.replicas.iter().filter(votes).chain(&slot.leaving)
 }

@@ -96,6 +96,23 @@ fn a_peer_without_a_report_is_down_cut_off_or_silent() {
 }
 
 #[test]
+fn a_peer_whose_links_come_and_go_keeps_one_finding() {
+    let of = |link, cut_off| {
+        found(|peers| {
+            peers[2].links = [0, 1].map(|other| (label(other), link)).into();
+            peers[0].links.insert(label(2), link);
+            peers[0].cut_off = cut_off;
+        })
+    };
+    assert_eq!(of(LinkFact::Lossy, Vec::new()), "packet-loss 10");
+    assert_eq!(of(LinkFact::Lossy, vec![label(2)]), "peer-cut-off 10, under-replicated");
+    assert_eq!(of(LinkFact::Good, vec![label(2)]), "", "it has recovered");
+    let mut two = reports(&[0, 1]);
+    two.get_mut(&label(0)).unwrap().cut_off.push(label(2));
+    assert_eq!(causes(&assess(&cluster(), &two)), "peer-cut-off 10, under-replicated");
+}
+
+#[test]
 fn space_is_low_unless_the_messages_can_double() {
     for (free, total, message_bytes, is_low) in [
         (21 * GIB, 100 * GIB, 70 * GIB, false),

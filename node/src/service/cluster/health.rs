@@ -44,7 +44,11 @@ fn facts(view: &ClusterView, caller: &Caller, node: NodeId, report: &NodeReport)
         };
         Some((view.label_of(other)?, fact))
     };
+    let illnesses =
+        observed.peers.iter().map(|(other, peer)| (*other, peer.illness)).chain([(node, observed.illness)]);
     PeerFacts {
+        cut_off: view
+            .labels(illnesses.filter(|(_, illness)| *illness == Some(Illness::CutOff)).map(|(node, _)| node)),
         links: linked_peers(&view.meta, node).into_keys().filter_map(link).collect(),
         loses_packets: observed.illness == Some(Illness::LossyLinks),
         disk: DiskFacts {
