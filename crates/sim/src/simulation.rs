@@ -214,7 +214,8 @@ impl Simulation {
             StartResult::Peer(recovery) => {
                 self.counters.torn_bytes += recovery.torn_bytes;
                 self.invariants.on_start(at, &self.machines[at], &recovery);
-                self.execute_actions(at, Vec::new());
+                let actions = self.machines[at].process_mut().map(|process| process.peer.take_actions());
+                self.execute_actions(at, actions.unwrap_or_default());
             }
             StartResult::Refused(reason) => return self.handle_refused_start(at, &reason),
             StartResult::SyncFailed => return self.schedule(at, 1_000_000, ScheduledEvent::Start),

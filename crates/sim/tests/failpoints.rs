@@ -65,7 +65,10 @@ fn what(failure: &(dyn std::any::Any + Send)) -> String {
 
 #[test]
 fn every_deliberate_bug_is_found() {
-    let all = InjectedBug::all();
+    let mut all = InjectedBug::all();
+    // Parts of names, separated by commas.
+    let only = std::env::var("HCUBE_SIM_BUGS").unwrap_or_default();
+    all.retain(|bug| only.split(',').any(|part| format!("{bug:?}").contains(part)));
     let known = std::fs::read_to_string(KNOWN_SEEDS).unwrap();
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Vec::new());
@@ -94,7 +97,7 @@ fn every_deliberate_bug_is_found() {
             Err(reason) => println!("  {bug:?}: {reason}"),
         }
     }
-    if std::env::var_os("HCUBE_BLESS").is_some() {
+    if std::env::var_os("HCUBE_BLESS").is_some() && only.is_empty() {
         std::fs::write(KNOWN_SEEDS, seeds).unwrap();
     } else if seeds != known {
         println!(

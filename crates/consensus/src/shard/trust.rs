@@ -126,7 +126,8 @@ impl Shard {
         let is_known = log.match_term(index, term);
         let replaces = !is_known && index <= log.last_index();
         let is_newer = !replaces || link.is_committed || term > log.last_term();
-        if !is_known && !(is_newer && link.continues(term, previous_term, index - 1 == log.committed)) {
+        let fits = is_newer && link.continues(term, previous_term, index - 1 == log.committed);
+        if !is_known && !fits {
             return None;
         }
         let mut commit = if link.is_committed { index } else { 0 };

@@ -25,6 +25,8 @@ impl<D: Disk> Log<D> {
     /// Requests a renewal. A restart forgets it.
     pub fn renew(&mut self) {
         self.renewal = Some(Renewal::Requested);
+        // Damage that affects no replica causes no write.
+        self.has_unmarked_damage = false;
     }
 
     pub fn is_renewing(&self) -> bool {

@@ -3,7 +3,7 @@
 use hcube_core::ids::ShardId;
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::disk::{Disk, File};
-use hcube_log::{DamageScope, Log, LogPosition};
+use hcube_log::{Certainty, Log, LogPosition};
 
 use crate::model::{SMALL, append, create, flush, open, recycled};
 
@@ -108,7 +108,7 @@ fn bit_flips_in_old_data_are_harmless() {
             let (log, recovery) = Log::open(copy.clone(), SMALL).unwrap();
             drop(log);
             let harmful =
-                |damage: &hcube_log::Damage| damage.scope == DamageScope::All || damage.concerns(ShardId(2));
+                |damage: &hcube_log::Damage| damage.unseen != Certainty::Exact || damage.concerns(ShardId(2));
             assert!(!recovery.damage.as_ref().is_some_and(harmful), "segment {segment}, byte {byte}");
             assert_eq!(recovery.shards[&ShardId(2)].entries.len() as u64, ENTRIES);
             assert_eq!(recovery.torn_bytes, 0);
@@ -133,7 +133,7 @@ fn bit_flips_in_the_header_of_an_unused_recycled_file_are_harmless() {
         copy.flip_bit(&newest, byte, (byte % 8) as u8);
         let (_, recovery) = Log::open(copy, SMALL).unwrap();
         let harms =
-            |damage: hcube_log::Damage| damage.scope == DamageScope::All || damage.concerns(ShardId(2));
+            |damage: hcube_log::Damage| damage.unseen != Certainty::Exact || damage.concerns(ShardId(2));
         assert!(!recovery.damage.is_some_and(harms), "byte {byte} of {newest}");
         assert_eq!(recovery.shards[&ShardId(2)].entries.len() as u64, index);
     }
