@@ -300,7 +300,7 @@ mod tests {
         let client =
             ["CreateTopic", "PatchTopic", "IncomingMessage", "RegisterPublisher", "PutGroup", "PullGroup"];
         let admin = ["Bootstrap", "AddMember", "ClusterRef", "PatchCluster", "SetReadReplicas"];
-        let access = ["AccessPolicy", "PutToken", "TokenRights", "BlockIdentity"];
+        let access = ["PolicyDefinition", "TokenDefinition", "TokenRights", "BlockTarget"];
         for (port, names) in
             [(Port::Client, &client[..]), (Port::Admin, &admin[..]), (Port::Admin, &access[..])]
         {
