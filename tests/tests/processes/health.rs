@@ -36,7 +36,7 @@ table! {
     local_copy_damaged: files::damage_one_copy
         => ["damage-repaired 01"], ["DamageFound pod='1'"];
     local_last_copy_damaged: files::damage_last_copy
-        => ["messages-lost"], ["MessagesLost topic='t',partition='0'", "DamageFound"];
+        => ["messages-lost", "damage-repaired 0"], ["MessagesLost topic='t',partition='0'", "DamageFound"];
     local_last_log_damaged: files::damage_last_log
         => ["log-lost 0", "no-leader"], ["LogLost", "GroupsWithoutLeader", "DamageFound"];
     network_disk_hangs: network::inject(PeerFault::DiskHangs)

@@ -23,7 +23,10 @@ pub fn damage_one_copy(expected: Expected) {
 pub fn damage_last_copy(expected: Expected) {
     let cluster = cluster_with_messages(1);
     let inject = || {
+        // The peer still has the message in memory, and saves it in a sorted file.
         damage(&cluster, 0, "log", 5, 0);
+        let _ = administer(&cluster, &["cluster", "scrub"]).ok();
+        damage(&cluster, 0, "sorted", 5, 0);
         administer(&cluster, &["cluster", "scrub"]).expect_code(1)
     };
     expected.around(&cluster.endpoints(), inject, |_| {
