@@ -104,7 +104,7 @@ class Topic:
 
     def compact(self, messages: list[Message]) -> None:
         for message in (m for m in messages if m in self.messages):
-            leases = {name: it for name, it in message.groups.items() if it == "leased"}
+            leases: dict[str, Progress] = {name: it for name, it in message.groups.items() if it == "leased"}
             self.compacted += [replace(message, groups=leases, is_compacted=True)] if leases else []
         self.remove(messages)
 

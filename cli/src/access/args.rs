@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use hcube_api::accounts::RESOURCES;
 use hcube_cli_common::units::{Bound, parse_duration};
-use hcube_core::access::{Action, Grantee, InvalidUser, Principal, Right, TopicPattern, UserName};
+use hcube_core::access::{AccessAction, Grantee, InvalidUser, Principal, Right, TopicPattern, UserName};
 use hcube_core::topic::Name;
 
 use crate::args::list::{item, verb};
@@ -104,7 +104,7 @@ pub enum AuthCommand {
     /// Check a right: prints yes (exit code 0) or no (exit code 1), and the rule that decides
     CanI {
         /// A right, or an operation of Kafka
-        #[arg(value_parser = Action::WORDS.map(|(word, _)| word), ignore_case = true)]
+        #[arg(value_parser = AccessAction::WORDS.map(|(word, _)| word), ignore_case = true)]
         verb: String,
         /// Name of the topic or other resource, which need not exist
         #[arg(required_unless_present = "resource")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_core::access::{Action, Principal, Resource};
+use hcube_core::access::{AccessAction, Principal, Resource};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::KAFKA_GROUPS;
@@ -44,7 +44,12 @@ impl GroupCaller {
     fn may_read(&self, meta: &Meta, identity: Option<&Principal>, topic: &Topic) -> bool {
         // The first peer knows whether the token has expired.
         let decide = |who| {
-            meta.authorize(&self.home, who, Action::Assign, Resource::Topic(meta.target_topic(&topic.name)))
+            meta.authorize(
+                &self.home,
+                who,
+                AccessAction::Assign,
+                Resource::Topic(meta.target_topic(&topic.name)),
+            )
         };
         identity.or(self.identity.as_ref()).is_none_or(|who| decide(who).is_ok())
     }
@@ -57,7 +62,7 @@ impl GroupCaller {
     ) -> Result<(), GroupError> {
         // The first peer has checked the ACLs of the group, and Kafka requires no others.
         let Some(who @ Principal::Client(_)) = &self.identity else { return Ok(()) };
-        if meta.authorize(&self.home, who, Action::Assign, Resource::Cluster).is_ok()
+        if meta.authorize(&self.home, who, AccessAction::Assign, Resource::Cluster).is_ok()
             && topics.into_iter().all(|topic| self.may_read(meta, None, topic))
         {
             Ok(())

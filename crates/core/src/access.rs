@@ -28,7 +28,7 @@ pub use accounts::{
     AccountChange, Accounts, PasswordChange, ScramCredential, ScramMechanism, ScramUser, TokenSecret,
 };
 pub use acl::{Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet, CLUSTER_NAME};
-pub use action::{Action, NameOwner, Resource, Right};
+pub use action::{AccessAction, NameOwner, Resource, Right};
 pub use authorize::{Allowed, Denied, Rule, TargetTopic};
 pub use change::{AccessChange, AccessTooLarge};
 pub(crate) use codec::read_owner;

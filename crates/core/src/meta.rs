@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{
-    Access, AccessRefusal, Accounts, Action, Authorizer, OwnedTopics, Permit, Principal, Resource,
+    Access, AccessAction, AccessRefusal, Accounts, Authorizer, OwnedTopics, Permit, Principal, Resource,
     TargetTopic,
 };
 use crate::consumer_group::ConsumerGroup;
@@ -402,7 +402,7 @@ impl Meta {
         &self,
         home: &str,
         who: &Principal,
-        action: Action,
+        action: AccessAction,
         resource: Resource<'_>,
     ) -> Result<Permit<'_>, AccessRefusal> {
         Authorizer { access: &self.access, accounts: &self.accounts, home }.authorize(who, action, resource)

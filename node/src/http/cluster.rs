@@ -5,7 +5,7 @@ mod plan;
 use hcube_api::Problem;
 use hcube_api::cluster::{ClusterQuery, PartitionRoute, RouteQuery};
 use hcube_broker::request::ask;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::topic::{Name, slot_of};
 use http::StatusCode;
 
@@ -48,7 +48,7 @@ pub(super) async fn route(
     query: Option<&str>,
 ) -> Result<Response, Problem> {
     let query = RouteQuery::parse(query.unwrap_or_default())?;
-    let topic = broker.topic(name, Action::Describe).await?;
+    let topic = broker.topic(name, AccessAction::Describe).await?;
     let partition = match &query {
         RouteQuery::Key(key) => broker
             .handle

@@ -9,7 +9,7 @@ use hcube_api::messages::Start;
 use hcube_api::{Code, Problem, json};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::ask;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
@@ -28,7 +28,7 @@ pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> R
     let request: &PutGroup = &json::from_slice_or_default(body)?;
     let settings = &request.settings()?;
     let put = |topic: Arc<Topic>| async move {
-        let stored = broker.group_name(&topic, name, Action::Read)?;
+        let stored = broker.group_name(&topic, name, AccessAction::Read)?;
         let current = match topic.group(&stored) {
             Some(_) => Arc::clone(&topic),
             None => broker.fetch_topic(&topic.name, SUBSCRIBE).await?,
@@ -57,7 +57,7 @@ pub(super) async fn describe(broker: &BrokerClient, names: &[Name]) -> Result<Re
     let describe = |group: Arc<GroupClient>| async move { described(&group, StatusCode::OK).await };
     match GroupClient::inspect(broker, topic, name, describe).await {
         Err(problem) if problem.code == Code::UnknownGroup => {
-            let topic = broker.topic(topic, Action::DescribeOffsets).await?;
+            let topic = broker.topic(topic, AccessAction::DescribeOffsets).await?;
             let Some(client) = GroupClient::new(broker, topic, name, name, false) else {
                 return Err(problem);
             };
@@ -70,7 +70,8 @@ pub(super) async fn describe(broker: &BrokerClient, names: &[Name]) -> Result<Re
 /// `GET /v1/topics/{topic}/groups`
 pub(super) async fn list(broker: &BrokerClient, topic: &Name) -> Result<Response, Problem> {
     // Commands list the groups of all topics that they see, and they see the topic of Kafka's groups.
-    let access = if topic.as_str() == KAFKA_GROUPS { Action::Describe } else { Action::DescribeOffsets };
+    let access =
+        if topic.as_str() == KAFKA_GROUPS { AccessAction::Describe } else { AccessAction::DescribeOffsets };
     // A group may have been created through another peer a moment ago.
     let topic = broker.fetch_topic(topic, access).await?;
     let mut groups = Vec::new();

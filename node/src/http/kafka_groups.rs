@@ -3,7 +3,7 @@
 use hcube_api::kafka_groups::{list_query, topic_query};
 use hcube_api::openapi::OperationId;
 use hcube_api::{Problem, json};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::topic::Name;
 use http::StatusCode;
 
@@ -23,7 +23,7 @@ const PARTIAL_TIMEOUT_MS: u32 = 2_000;
 pub(super) async fn list(context: &RequestContext<'_>) -> Result<Response, Problem> {
     let (topic, is_partial) = list_query(context.parts.uri.query().unwrap_or_default())?;
     if let Some(topic) = &topic {
-        context.broker.topic(topic, Action::DescribeOffsets).await?;
+        context.broker.topic(topic, AccessAction::DescribeOffsets).await?;
     }
     let list = if is_partial {
         let broker = BrokerClient { timeout_ms: PARTIAL_TIMEOUT_MS, ..context.broker.clone() };
@@ -54,7 +54,7 @@ pub(super) async fn store_commits(
 async fn selected_topic(context: &RequestContext<'_>) -> Result<Option<Name>, Problem> {
     let topic = topic_query(context.parts.uri.query().unwrap_or_default())?;
     if let Some(topic) = &topic {
-        context.broker.topic(topic, Action::DescribeOffsets).await?;
+        context.broker.topic(topic, AccessAction::DescribeOffsets).await?;
     }
     Ok(topic)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use hcube_api::load::{Balancing, BalancingMove, BusyPartition, ClusterLoad, PeerLoad};
 use hcube_broker::request::ask;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::load::Traffic;
@@ -38,7 +38,7 @@ pub(super) async fn measure(broker: &BrokerClient) -> ClusterLoad {
     let meta = &view.meta;
     for ((topic, partition), traffic) in partitions {
         let Some(topic) = meta.topic_by_id(topic) else { continue };
-        if broker.caller.check(meta, Action::Describe, &topic.name).is_ok() {
+        if broker.caller.check(meta, AccessAction::Describe, &topic.name).is_ok() {
             let slot = slot_of(&topic.name, partition, meta.slots);
             load.partitions.push(BusyPartition::new(topic.name.clone(), partition, slot, traffic.into()));
         }

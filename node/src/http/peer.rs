@@ -3,7 +3,7 @@
 use hcube_api::Problem;
 use hcube_api::label::Label;
 use hcube_api::peer::{PeerConnections, PeerSettings};
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use http::StatusCode;
 
 use super::body::Response;
@@ -14,7 +14,7 @@ use super::response;
 pub(super) fn connections(context: &RequestContext<'_>) -> Response {
     let only = context
         .broker
-        .authorize(Action::Inspect, Resource::Cluster)
+        .authorize(AccessAction::Inspect, Resource::Cluster)
         .is_err()
         .then_some(&*context.broker.caller);
     let connections = context.service.clients.list(only, &context.connection.state);
@@ -23,7 +23,7 @@ pub(super) fn connections(context: &RequestContext<'_>) -> Response {
 
 /// `GET /v1/peer/settings`
 pub(super) fn settings(context: &RequestContext<'_>) -> Result<Response, Problem> {
-    context.broker.authorize(Action::Inspect, Resource::Cluster)?;
+    context.broker.authorize(AccessAction::Inspect, Resource::Cluster)?;
     let (ports, node) = (&context.service.config, context.service.node.config());
     let limits = [
         ("connections_max", ports.connections_max),

@@ -10,7 +10,7 @@ use hcube_api::topics::{
 };
 use hcube_api::{Code, Problem, json};
 use hcube_broker::request::{answer, ask};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::Slot;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{Name, slot_of};
@@ -37,7 +37,7 @@ pub(super) async fn list(broker: &BrokerClient, query: &str) -> Result<Response,
     let view = broker.view();
     let mut visible = view.meta.topics().filter(|topic| {
         query.after.as_ref().is_none_or(|after| topic.name > *after)
-            && broker.caller.check(&view.meta, Action::Describe, &topic.name).is_ok()
+            && broker.caller.check(&view.meta, AccessAction::Describe, &topic.name).is_ok()
     });
     let mut overview = TopicOverview::default();
     let list = &mut overview.list;
@@ -141,7 +141,7 @@ pub(super) async fn create(broker: &BrokerClient, name: &Name, body: &[u8]) -> R
 /// `GET /v1/topics/{topic}`
 pub(super) async fn describe(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
     let describe = |topic: Arc<Topic>| async move { described_topic(broker, &topic).await };
-    let body = broker.with_topic(name, Action::Describe, describe).await?;
+    let body = broker.with_topic(name, AccessAction::Describe, describe).await?;
     let view = broker.view();
     let mut response = response::json(StatusCode::OK, &body);
     response::set_path(&mut response, &[view.status.vertex], view.dimension);
@@ -171,7 +171,7 @@ pub(super) async fn purge(broker: &BrokerClient, name: &Name, body: &[u8]) -> Re
         }
         described_topic(broker, &topic).await
     };
-    let body = broker.with_topic(name, Action::Delete, purge).await?;
+    let body = broker.with_topic(name, AccessAction::Delete, purge).await?;
     let mut response = response::json(StatusCode::OK, &body);
     response::set_path(&mut response, &[broker.view().status.vertex], broker.view().dimension);
     Ok(response)

@@ -6,7 +6,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerCompaction, PeerDisk, TopicSize};
 use hcube_broker::request::{OpenRun, ask};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::topic::Name;
 use http::StatusCode;
 use serde::Serialize;
@@ -24,7 +24,7 @@ const SIZE_TIMEOUT_MS: u32 = 2_000;
 
 /// `GET /v1/topics/{topic}/size`
 pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Response, Problem> {
-    let topic = &broker.topic(name, Action::Describe).await?;
+    let topic = &broker.topic(name, AccessAction::Describe).await?;
     let measure = |partition| async move {
         let request = ask::Describe { topic: topic_ref(topic), partition };
         Some(broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer.bytes)

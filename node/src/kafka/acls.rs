@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_api::Problem;
 use hcube_core::access::{
-    AccountChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, Action, CLUSTER_NAME, Resource,
+    AccessAction, AccountChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME,
+    Resource,
 };
 use hcube_core::feature;
 use kacrab_protocol::KafkaString;
@@ -29,7 +30,7 @@ const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Checks the right to see or to change users and ACLs. Holders of other tokens than that for administration find a broker
 /// without an authorizer, so their mirrors and consoles continue without ACLs.
-pub(super) fn check_right(context: &KafkaContext, action: Action) -> Result<(), KafkaError> {
+pub(super) fn check_right(context: &KafkaContext, action: AccessAction) -> Result<(), KafkaError> {
     let caller = &context.broker.caller;
     let detail = if context.service.access_control.is_none() {
         "a peer without TLS has no users and ACLs; start it with --tls-dir"
@@ -56,7 +57,7 @@ pub(super) async fn describe(
         .with_operation(request.operation)
         .with_permission_type(request.permission_type);
     let response = DescribeAclsResponseData::default();
-    let found = match check_right(&context, Action::Inspect).and_then(|()| find(&context, &filter)) {
+    let found = match check_right(&context, AccessAction::Inspect).and_then(|()| find(&context, &filter)) {
         Ok(found) => found,
         Err(error) => {
             return response.with_error_code(error.code(accounts_code)).with_error_message(error.message());
@@ -82,7 +83,7 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn create(context: KafkaContext, request: CreateAclsRequestData) -> CreateAclsResponseData {
-    let allowed = check_right(&context, Action::Alter);
+    let allowed = check_right(&context, AccessAction::Alter);
     let parsed: Vec<_> = request
         .creations
         .iter()
@@ -100,7 +101,7 @@ pub(super) async fn create(context: KafkaContext, request: CreateAclsRequestData
 }
 
 pub(super) async fn delete(context: KafkaContext, request: DeleteAclsRequestData) -> DeleteAclsResponseData {
-    let mut allowed = check_right(&context, Action::Alter);
+    let mut allowed = check_right(&context, AccessAction::Alter);
     if allowed.is_ok() {
         allowed = context.broker.catch_up_accounts().await.map_err(Into::into);
     }

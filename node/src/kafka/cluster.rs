@@ -5,7 +5,7 @@ use std::iter::once;
 use std::sync::Arc;
 
 use hcube_api::Code;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Member, Topic};
 use hcube_core::placement::NodeStatus;
@@ -207,7 +207,7 @@ pub(super) async fn find_coordinator(
 async fn coordinator(context: &KafkaContext, name: &KafkaString) -> Result<Broker, (i16, String)> {
     let broker = &context.broker;
     let group = broker
-        .kafka_group(name.as_str(), Action::Describe)
+        .kafka_group(name.as_str(), AccessAction::Describe)
         .or_else(|problem| broker.caller.watched_group(&broker.handle.meta(), name.as_str()).ok_or(problem));
     let group =
         group.map_err(|problem| (groups::code(&problem.clone().into()), problem.detail.to_string()))?;
@@ -230,16 +230,16 @@ async fn transaction_coordinator(
     version: i16,
 ) -> Result<Broker, (i16, String)> {
     let unavailable = |detail: &str| (ErrorCode::CoordinatorNotAvailable.into(), detail.to_owned());
-    let id = context.broker.transactional_id(name.as_str(), Action::Describe).map_err(
-        |problem| match problem.code {
+    let id = context.broker.transactional_id(name.as_str(), AccessAction::Describe).map_err(|problem| {
+        match problem.code {
             Code::NotReady => unavailable(&problem.detail),
             // librdkafka, which sends this version, retries after all other codes. It prints the message.
             Code::InvalidName if version == 2 => {
                 (ErrorCode::TransactionalIdAuthorizationFailed.into(), problem.detail.to_string())
             }
             _ => (transactions::code(&problem, false), problem.detail.to_string()),
-        },
-    )?;
+        }
+    })?;
     if let Some(address) = &context.shared_address {
         return Ok(Broker::shared(address));
     }
@@ -282,7 +282,7 @@ pub(super) async fn metadata(
         None => {
             let view = &brokers.view;
             let visible = view.meta.topics().filter(|topic| {
-                context.broker.caller.check(&view.meta, Action::Describe, &topic.name).is_ok()
+                context.broker.caller.check(&view.meta, AccessAction::Describe, &topic.name).is_ok()
             });
             visible.map(|topic| describe_topic(&context, &brokers, topic)).collect()
         }
@@ -331,7 +331,7 @@ async fn try_find(
     key: &TopicKey,
     may_create: bool,
 ) -> Result<Arc<Topic>, KafkaError> {
-    match key.find(&context.broker, Action::Describe).await {
+    match key.find(&context.broker, AccessAction::Describe).await {
         Err(KafkaError::Service(problem))
             if problem.code == Code::UnknownTopic
                 && may_create

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
 use hcube_broker::request::ask;
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::meta::{Placement, Topic};
 use hcube_core::topic::slot_of;
 use kacrab_protocol::KafkaString;
@@ -23,7 +23,7 @@ pub(super) async fn describe(
     context: KafkaContext,
     request: DescribeLogDirsRequestData,
 ) -> DescribeLogDirsResponseData {
-    if let Err(problem) = context.broker.authorize(Action::Describe, Resource::Cluster) {
+    if let Err(problem) = context.broker.authorize(AccessAction::Describe, Resource::Cluster) {
         return DescribeLogDirsResponseData::default().with_error_code(super::error::code(&problem));
     }
     let wanted: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
@@ -40,7 +40,7 @@ pub(super) async fn describe(
     };
     let mut topics = Vec::new();
     for topic in meta.topics().cloned().collect::<Vec<_>>() {
-        if context.broker.caller.check(&meta, Action::Describe, &topic.name).is_err() {
+        if context.broker.caller.check(&meta, AccessAction::Describe, &topic.name).is_err() {
             continue;
         }
         let mut partitions = Vec::new();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
@@ -42,7 +42,7 @@ impl TopicKey {
 
     /// # Errors
     /// Those of [`Self::name`] and of [`BrokerClient::topic`].
-    pub async fn find(&self, broker: &BrokerClient, access: Action) -> Result<Arc<Topic>, KafkaError> {
+    pub async fn find(&self, broker: &BrokerClient, access: AccessAction) -> Result<Arc<Topic>, KafkaError> {
         Ok(broker.topic(&self.name(broker)?, access).await?)
     }
 }

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use hcube_broker::Request as BrokerRequest;
 use hcube_broker::request::StartPosition;
 use hcube_broker::transaction::Isolation;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
 use kacrab_protocol::generated::{
@@ -95,7 +95,7 @@ async fn find(
         let found = reader.find_time(partition, target).await?;
         Ok(found.map_or((-1, -1), |found| (found.offset.cast_signed(), found.timestamp_ms)))
     };
-    Ok(context.broker.with_topic(name, Action::DescribeOffsets, lookup).await?)
+    Ok(context.broker.with_topic(name, AccessAction::DescribeOffsets, lookup).await?)
 }
 
 pub(super) async fn delete_records(
@@ -150,5 +150,5 @@ async fn delete_before(
         }
         Ok(Ok(before.cast_signed()))
     };
-    context.broker.with_topic(name, Action::Delete, delete).await?
+    context.broker.with_topic(name, AccessAction::Delete, delete).await?
 }

@@ -10,7 +10,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
 use hcube_broker::request::ask;
 use hcube_broker::transaction::TransactionRef;
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::BatchProducer;
@@ -286,7 +286,7 @@ pub(super) async fn init_producer(
         return transactions::init(&context, id, &request, version).await;
     }
     let response = InitProducerIdResponseData::default();
-    if let Err(problem) = context.broker.authorize(Action::IdempotentWrite, Resource::Cluster) {
+    if let Err(problem) = context.broker.authorize(AccessAction::IdempotentWrite, Resource::Cluster) {
         return response.with_error_code(error::code(&problem)).with_producer_id(-1).with_producer_epoch(-1);
     }
     match request.producer_epoch.checked_add(1) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Placement;
 use hcube_core::topic::slot_of;
@@ -19,7 +19,7 @@ pub(super) async fn list(
     request: ListPartitionReassignmentsRequestData,
 ) -> ListPartitionReassignmentsResponseData {
     let mut response = ListPartitionReassignmentsResponseData::default();
-    if let Err(problem) = context.broker.authorize(Action::Describe, Resource::Cluster) {
+    if let Err(problem) = context.broker.authorize(AccessAction::Describe, Resource::Cluster) {
         return response
             .with_error_code(super::error::code(&problem))
             .with_error_message(super::error::message(&problem));
@@ -35,7 +35,7 @@ pub(super) async fn list(
     let meta = context.broker.handle.meta();
     let id_of = |node| meta.members.get(&node).map(|member| member.vertex.0.into());
     for topic in meta.topics() {
-        if context.broker.caller.check(&meta, Action::Describe, &topic.name).is_err() {
+        if context.broker.caller.check(&meta, AccessAction::Describe, &topic.name).is_err() {
             continue;
         }
         let named = named.get(topic.name.as_str());

@@ -319,8 +319,11 @@ brokers and controllers.
     fn note(key: ApiKey) -> &'static str {
         match key {
             ApiKey::Produce => "versions 0 to 2 are only announced, so that old clients compress",
-            ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => "always `SECURITY_DISABLED`",
-            ApiKey::DescribeClientQuotas | ApiKey::DescribeUserScramCredentials => "always empty",
+            ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
+                "for [users](../kafka-users.md) and administrators"
+            }
+            ApiKey::DescribeClientQuotas => "always empty",
+            ApiKey::AlterClientQuotas => "refuses to set a quota",
             ApiKey::ListPartitionReassignments => "the partitions of moving slots",
             _ => "",
         }

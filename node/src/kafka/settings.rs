@@ -1,7 +1,7 @@
 //! Describes and changes the settings of topics and peers.
 
 use hcube_api::Problem;
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::meta::{StoredSettings, Topic};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
@@ -68,11 +68,12 @@ async fn settings_of(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribedSetting>, Problem> {
     context.broker.memory.check()?;
-    check_right(context, Action::DescribeConfigs, resource.resource_type, &resource.resource_name)?;
+    check_right(context, AccessAction::DescribeConfigs, resource.resource_type, &resource.resource_name)?;
     match resource.resource_type {
         TOPIC => {
             let name = parse_name(&resource.resource_name)?;
-            let (_, stored) = context.broker.topic_with_settings(&name, Action::DescribeConfigs).await?;
+            let (_, stored) =
+                context.broker.topic_with_settings(&name, AccessAction::DescribeConfigs).await?;
             Ok(TopicSettings::new(stored).describe().collect())
         }
         BROKER => Ok(broker_settings::describe(context, resource.resource_name.as_str())),
@@ -151,7 +152,7 @@ async fn change(
     validate_only: bool,
     edit: impl Fn(&mut TopicSettings) -> Result<(), Problem>,
 ) -> Result<(), Problem> {
-    check_right(context, Action::AlterConfigs, resource_type, topic)?;
+    check_right(context, AccessAction::AlterConfigs, resource_type, topic)?;
     if resource_type != TOPIC {
         return Err(Problem::invalid("only the settings of topics can be changed"));
     }
@@ -161,7 +162,7 @@ async fn change(
         edit(&mut settings).map(|()| settings.stored())
     };
     if validate_only {
-        let (topic, stored) = context.broker.topic_with_settings(&name, Action::AlterConfigs).await?;
+        let (topic, stored) = context.broker.topic_with_settings(&name, AccessAction::AlterConfigs).await?;
         return edit(&topic, stored).map(drop);
     }
     let result = context.broker.update_topic(&name, 0, edit).await.map(drop);
@@ -172,7 +173,7 @@ async fn change(
 /// Topics are checked when they are looked up.
 fn check_right(
     context: &KafkaContext,
-    action: Action,
+    action: AccessAction,
     resource_type: i8,
     name: &KafkaString,
 ) -> Result<(), Problem> {

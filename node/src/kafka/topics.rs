@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hcube_api::topics::{Partitioner, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::feature;
 use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
@@ -18,7 +18,6 @@ use kacrab_protocol::{KafkaString, KafkaUuid};
 use super::error;
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::request::KafkaContext;
-use crate::service::access::caller::Caller;
 use crate::service::topics::ChangedTopic;
 use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
 
@@ -96,7 +95,7 @@ async fn create_topic(
     };
     let partitions = partitions(context, count)?;
     let meta = context.broker.handle.meta();
-    context.broker.caller.check(&meta, Action::Create, &name)?;
+    context.broker.caller.check(&meta, AccessAction::Create, &name)?;
     let existing = meta.topic(&name).map(|topic| topic.id);
     let exists = || Problem::new(Code::TopicExists, format!("topic {name} exists"));
     if existing.is_some() {
@@ -131,14 +130,16 @@ pub(super) async fn delete(
         let id = if topic.name.is_some() { KafkaUuid::ZERO } else { topic.topic_id };
         TopicKey::new(topic.name.unwrap_or_default(), id)
     });
-    let mut broker = context.broker.clone();
-    // As in Kafka, this ACL on the cluster covers all topics. That of the groups stays reserved.
-    if broker.caller.is_user() && broker.authorize(Action::Delete, Resource::Cluster).is_ok() {
-        broker.caller = Arc::new(Caller::anyone());
-    }
+    let broker = &context.broker;
+    // As in Kafka, a client must be able to see the topic, unless it may delete all.
+    let lookup = if broker.authorize(AccessAction::Delete, Resource::Cluster).is_ok() {
+        AccessAction::DeleteTopic
+    } else {
+        AccessAction::Describe
+    };
     let mut responses = Vec::new();
     for key in named.chain(either) {
-        let result = match key.find(&broker, Action::Describe).await {
+        let result = match key.find(broker, lookup).await {
             Ok(topic) => broker.delete_topic(&topic.name).await.map_err(Into::into),
             Err(error) => Err(error),
         };
@@ -184,7 +185,7 @@ async fn add_partitions(
     validate_only: bool,
 ) -> Result<(), Problem> {
     let name = parse_name(name)?;
-    let current = context.broker.fetch_topic(&name, Action::Alter).await?.partitions;
+    let current = context.broker.fetch_topic(&name, AccessAction::Alter).await?.partitions;
     if i32::from(current) >= count {
         let detail = format!("topic {name} has {current} partitions already");
         return Err(Problem::invalid(detail).with("setting", "partitions"));

@@ -6,7 +6,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::transaction::{
     Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef,
 };
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddOffsetsToTxnResponseData, AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequestData, AddPartitionsToTxnResponseData, AddPartitionsToTxnTopicResult,
@@ -44,7 +44,7 @@ pub(super) fn named(
     joins: bool,
 ) -> Result<TransactionRef, Problem> {
     let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
-    Ok(TransactionRef { id: broker.transactional_id(id.as_str(), Action::Write)?, producer, joins })
+    Ok(TransactionRef { id: broker.transactional_id(id.as_str(), AccessAction::Write)?, producer, joins })
 }
 
 /// Kafka reports a missing right on the ID first, then one on the group, and only then those on topics.
@@ -54,8 +54,10 @@ pub(super) fn check_rights(
     group: Option<&KafkaString>,
 ) -> Result<(), Problem> {
     let meta = broker.handle.meta();
-    broker.caller.transactional_id(&meta, id.as_str(), Action::Write)?;
-    group.map_or(Ok(()), |group| broker.caller.kafka_group(&meta, group.as_str(), Action::Read).map(drop))
+    broker.caller.transactional_id(&meta, id.as_str(), AccessAction::Write)?;
+    group.map_or(Ok(()), |group| {
+        broker.caller.kafka_group(&meta, group.as_str(), AccessAction::Read).map(drop)
+    })
 }
 
 /// The error code for a request to a coordinator. After `NotCoordinator`, all clients repeat it.
@@ -186,7 +188,7 @@ pub(super) async fn add_offsets(
         return AddOffsetsToTxnResponseData::default().with_error_code(error::code(&problem));
     }
     let participant = async {
-        broker.group_participant(&broker.kafka_group(request.group_id.as_str(), Action::Read)?).await
+        broker.group_participant(&broker.kafka_group(request.group_id.as_str(), AccessAction::Read)?).await
     };
     let code = match participant.await {
         Ok(participant) => {

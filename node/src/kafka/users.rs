@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hcube_api::Problem;
 use hcube_core::access::{
-    AccountChange, Action, PasswordChange, Resource, ScramCredential, ScramMechanism, UserName,
+    AccessAction, AccountChange, PasswordChange, Resource, ScramCredential, ScramMechanism, UserName,
 };
 use hcube_tls::scram;
 use kacrab_protocol::KafkaString;
@@ -29,7 +29,7 @@ pub(super) async fn describe_quotas(
     _: DescribeClientQuotasRequestData,
 ) -> DescribeClientQuotasResponseData {
     let response = DescribeClientQuotasResponseData::default();
-    match context.broker.authorize(Action::DescribeConfigs, Resource::Cluster) {
+    match context.broker.authorize(AccessAction::DescribeConfigs, Resource::Cluster) {
         Ok(()) => response.with_entries(Some(Vec::new())),
         Err(problem) => {
             response.with_error_code(accounts_code(&problem)).with_error_message(error::message(&problem))
@@ -42,7 +42,7 @@ pub(super) async fn alter_quotas(
     context: KafkaContext,
     request: AlterClientQuotasRequestData,
 ) -> AlterClientQuotasResponseData {
-    let refusal = context.broker.authorize(Action::AlterConfigs, Resource::Cluster).err();
+    let refusal = context.broker.authorize(AccessAction::AlterConfigs, Resource::Cluster).err();
     let detail = "hcube has quotas of its own; set them for User:NAME in spec.access.quotas of the Hypercube, or with PUT /v1/access";
     let entries = request.entries.into_iter().map(|entry| {
         let problem = refusal
@@ -65,7 +65,7 @@ pub(super) async fn describe_credentials(
 ) -> DescribeUserScramCredentialsResponseData {
     let response = DescribeUserScramCredentialsResponseData::default();
     let meta = context.broker.handle.meta();
-    let allowed = check_right(&context, Action::Inspect)
+    let allowed = check_right(&context, AccessAction::Inspect)
         .and_then(|()| Ok(context.broker.memory.add(ACL_BYTES * meta.accounts.users.len())?));
     let users = match allowed {
         Ok(()) => &*meta.accounts.users,
@@ -104,7 +104,7 @@ pub(super) async fn alter_credentials(
     context: KafkaContext,
     request: AlterUserScramCredentialsRequestData,
 ) -> AlterUserScramCredentialsResponseData {
-    let mut allowed = check_right(&context, Action::Alter);
+    let mut allowed = check_right(&context, AccessAction::Alter);
     if allowed.is_ok() && !request.deletions.is_empty() {
         allowed = context.broker.catch_up_accounts().await.map_err(Into::into);
     }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
 use hcube_broker::{Answer, Error, Reply, Request};
-use hcube_core::access::{Action, Quota, Resource};
+use hcube_core::access::{AccessAction, Quota, Resource};
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::rebalancer::lacks_majority;
 use hcube_core::meta::{Meta, Topic};
@@ -244,7 +244,7 @@ impl BrokerClient {
     }
 
     /// See [`Caller::authorize`].
-    pub fn authorize(&self, action: Action, resource: Resource<'_>) -> Result<(), Problem> {
+    pub fn authorize(&self, action: AccessAction, resource: Resource<'_>) -> Result<(), Problem> {
         self.caller.authorize(&self.handle.meta(), action, resource).map(drop)
     }
 
@@ -252,7 +252,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`.
-    pub fn group_name(&self, topic: &Topic, name: &Name, action: Action) -> Result<Name, Problem> {
+    pub fn group_name(&self, topic: &Topic, name: &Name, action: AccessAction) -> Result<Name, Problem> {
         self.caller.group_name(&self.handle.meta(), topic, name, action)
     }
 
@@ -276,7 +276,7 @@ impl BrokerClient {
     }
 
     /// Waits until the client may no longer use the topic, and returns the reason.
-    pub async fn revoked(&self, access: Action, topic: &Topic) -> Problem {
+    pub async fn revoked(&self, access: AccessAction, topic: &Topic) -> Problem {
         self.caller.revoked(&self.handle, access, topic).await
     }
 

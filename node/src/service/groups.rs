@@ -14,7 +14,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, answer, ask};
 use hcube_broker::{Answer, Request};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::consumer_group::{ConsumerGroup, GroupSettings};
 use hcube_core::ids::Vertex;
 use hcube_core::meta::Topic;
@@ -51,11 +51,11 @@ enum GroupUse {
 
 impl GroupUse {
     /// The rights on the topic and on the group.
-    fn actions(self) -> (Action, Action) {
+    fn actions(self) -> (AccessAction, AccessAction) {
         if self == Self::Inspect {
-            (Action::DescribeOffsets, Action::Describe)
+            (AccessAction::DescribeOffsets, AccessAction::Describe)
         } else {
-            (SUBSCRIBE, Action::Read)
+            (SUBSCRIBE, AccessAction::Read)
         }
     }
 }

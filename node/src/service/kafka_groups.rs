@@ -19,7 +19,7 @@ use hcube_coordinator::entry::{Commit, commit_records, committed_partitions};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupView, MemberRef, decode};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, TopicId, Vertex};
 use hcube_core::meta::Topic;
@@ -83,11 +83,11 @@ fn response_bytes(response: &GroupResponse, encoded_bytes: usize) -> usize {
 }
 
 /// The right on its group that a request needs.
-pub(crate) fn action_of(request: &GroupRequest) -> Action {
+pub(crate) fn action_of(request: &GroupRequest) -> AccessAction {
     use GroupRequest as R;
     match request {
-        R::Offsets(_) | R::Describe | R::List { .. } => Action::Describe,
-        R::Delete | R::DeleteOffsets(_) | R::DeleteTopic(_) => Action::Delete,
+        R::Offsets(_) | R::Describe | R::List { .. } => AccessAction::Describe,
+        R::Delete | R::DeleteOffsets(_) | R::DeleteTopic(_) => AccessAction::Delete,
         R::ReserveId
         | R::Join { .. }
         | R::AwaitJoin
@@ -96,7 +96,7 @@ pub(crate) fn action_of(request: &GroupRequest) -> Action {
         | R::Leave(_)
         | R::ConsumerHeartbeat(_)
         | R::Commit(_)
-        | R::CheckCommit(_) => Action::Read,
+        | R::CheckCommit(_) => AccessAction::Read,
     }
 }
 
@@ -117,7 +117,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`.
-    pub fn kafka_group(&self, name: &str, action: Action) -> Result<GroupId, Problem> {
+    pub fn kafka_group(&self, name: &str, action: AccessAction) -> Result<GroupId, Problem> {
         let meta = self.handle.meta();
         let group = self.caller.kafka_group(&meta, name, action)?;
         if name.is_empty() || name.len() > NAME_BYTES_MAX {

@@ -9,7 +9,7 @@ use hcube_api::topics::{MessageBytes, NewTopic, Partitions, TopicPatch};
 use hcube_api::{Code, Problem};
 use hcube_broker::Error;
 use hcube_broker::request::{Ask, TopicInfo, ask};
-use hcube_core::access::{Action, Resource, TargetTopic};
+use hcube_core::access::{AccessAction, Resource, TargetTopic};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::settings::{
@@ -38,7 +38,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `unknown-topic`, `forbidden`, or the problem of the request to the metadata leader.
-    pub async fn topic(&self, name: &Name, access: Action) -> Result<Arc<Topic>, Problem> {
+    pub async fn topic(&self, name: &Name, access: AccessAction) -> Result<Arc<Topic>, Problem> {
         let meta = self.handle.meta();
         match meta.topic(name) {
             Some(topic) => {
@@ -53,7 +53,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// Those of [`Self::topic`].
-    pub async fn fetch_topic(&self, name: &Name, access: Action) -> Result<Arc<Topic>, Problem> {
+    pub async fn fetch_topic(&self, name: &Name, access: AccessAction) -> Result<Arc<Topic>, Problem> {
         let found = self.request(ask::FindTopic { name: name.clone() }).await;
 
         match found.map(|found| found.answer) {
@@ -82,7 +82,7 @@ impl BrokerClient {
     pub async fn with_topic<T, F>(
         &self,
         name: &Name,
-        access: Action,
+        access: AccessAction,
         operation: impl Fn(Arc<Topic>) -> F,
     ) -> Result<T, Problem>
     where
@@ -163,7 +163,7 @@ impl BrokerClient {
         StoredSettings { retention, mut annotations }: StoredSettings,
     ) -> Result<ChangedTopic, Problem> {
         let meta = self.handle.meta();
-        let default_owner = self.caller.check(&meta, Action::Create, name)?;
+        let default_owner = self.caller.check(&meta, AccessAction::Create, name)?;
         let owner = if owner.is_empty() { default_owner } else { self.caller.choose_owner(&meta, owner)? };
         check_annotations(name, &annotations, meta.feature_level)?;
         if annotations.contains_key(COMPACTED) && meta.feature_level >= feature::SCATTERED_KEYS {
@@ -190,7 +190,7 @@ impl BrokerClient {
     pub async fn topic_with_settings(
         &self,
         name: &Name,
-        access: Action,
+        access: AccessAction,
     ) -> Result<(Arc<Topic>, StoredSettings), Problem> {
         let topic = self.fetch_topic(name, access).await?;
         self.wait_applied(|meta| meta.topics_version() >= topic.version).await;
@@ -215,7 +215,7 @@ impl BrokerClient {
         edit: impl Fn(&Topic, StoredSettings) -> Result<StoredSettings, Problem>,
     ) -> Result<ChangedTopic, Problem> {
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
-        let action = if partitions > 0 { Action::Alter } else { Action::AlterConfigs };
+        let action = if partitions > 0 { AccessAction::Alter } else { AccessAction::AlterConfigs };
         loop {
             let (topic, before) = self.topic_with_settings(name, action).await?;
             let mut after = edit(&topic, before.clone())?;
@@ -339,7 +339,7 @@ impl BrokerClient {
         let delete = |topic: Arc<Topic>| async move {
             self.request(ask::DeleteTopic { name: topic.name.clone(), id: topic.id }).await
         };
-        let reply = self.with_topic(name, Action::Delete, delete).await;
+        let reply = self.with_topic(name, AccessAction::DeleteTopic, delete).await;
         let changed = changed_topic(reply.map_err(|problem| with_name(problem, name))?);
         let topic = &changed.topic;
         self.wait_applied(|meta| meta.is_topic_gone(topic.id, topic.version)).await;

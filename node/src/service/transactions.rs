@@ -13,7 +13,7 @@ use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, 
 use hcube_broker::transaction::{
     ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionalId,
 };
-use hcube_core::access::{Action, Resource};
+use hcube_core::access::{AccessAction, Resource};
 use hcube_core::feature;
 use hcube_core::ids::{Slot, Vertex};
 use hcube_core::meta::settings::TRANSACTIONAL;
@@ -37,7 +37,7 @@ impl BrokerClient {
     ///
     /// # Errors
     /// `invalid-name`, `forbidden`; `not-ready` during an upgrade.
-    pub fn transactional_id(&self, name: &str, action: Action) -> Result<TransactionalId, Problem> {
+    pub fn transactional_id(&self, name: &str, action: AccessAction) -> Result<TransactionalId, Problem> {
         if !self.has_transactions() {
             return Err(super::error::not_ready(&needs_level("a transaction", feature::TRANSACTIONS).detail));
         }
@@ -78,7 +78,7 @@ impl BrokerClient {
     /// # Errors
     /// Those of [`Self::transactional_id`] and [`Self::transact`].
     pub async fn abort_transaction(&self, name: &str) -> Result<bool, Problem> {
-        let id = self.transactional_id(name, Action::Write)?;
+        let id = self.transactional_id(name, AccessAction::Write)?;
         let (state, _) = self.describe_transactional_id(id.clone()).await?;
         let open = state.and_then(|state| state.transaction).filter(|open| open.commits.is_none());
         let Some(CoordinatedTransaction { serial, .. }) = open else { return Ok(false) };
@@ -124,7 +124,7 @@ impl BrokerClient {
         let meta = self.handle.meta();
         let names = self.caller.id_names(&meta);
         if !names.observes {
-            self.authorize(Action::Register, Resource::Cluster)?;
+            self.authorize(AccessAction::Register, Resource::Cluster)?;
         }
         let scope = &(!names.observes).then(|| names.scope.to_owned());
         slots.retain(|_| self.has_transactions());
@@ -141,9 +141,9 @@ impl BrokerClient {
             let ids = ids.into_iter().filter_map(|(id, state)| {
                 Some((names.show(&id.scope, &id.name)?, self.observed(&id, state)?))
             });
-            all.extend(
-                ids.filter(|(name, _)| self.caller.transactional_id(&meta, name, Action::Describe).is_ok()),
-            );
+            all.extend(ids.filter(|(name, _)| {
+                self.caller.transactional_id(&meta, name, AccessAction::Describe).is_ok()
+            }));
         }
         self.memory.check()?;
         Ok((all, silent))
@@ -172,7 +172,7 @@ impl BrokerClient {
         let mut topics: BTreeMap<Name, Vec<u16>> = BTreeMap::new();
         for Participant { partition: (topic, partition), .. } in &transaction.participants {
             let Some(topic) = meta.topic_by_id(*topic) else { continue };
-            if self.caller.check(&meta, Action::Describe, &topic.name).is_ok() {
+            if self.caller.check(&meta, AccessAction::Describe, &topic.name).is_ok() {
                 topics.entry(topic.name.clone()).or_default().push(*partition);
             }
         }

@@ -42,15 +42,17 @@ impl Right {
 
 /// An operation on a [`Resource`]. There is one for each pair of a right and an operation of an ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum AccessAction {
     /// Reads the messages of a topic, or takes part in a group.
     Read,
     /// Publishes to a topic, or uses a transactional ID.
     Write,
     /// Creates a topic.
     Create,
-    /// Deletes a topic or its messages, a group or its offsets.
+    /// Deletes the messages of a topic, a group or its offsets.
     Delete,
+    /// Deletes a topic. An ACL on the cluster allows that too.
+    DeleteTopic,
     /// Adds partitions to a topic, or changes the users and ACLs of the cluster.
     Alter,
     /// Changes settings.
@@ -81,7 +83,7 @@ pub enum Action {
     Administer,
 }
 
-impl Action {
+impl AccessAction {
     /// The words of `hcube auth can-i`: the rights, then Kafka's operations.
     pub const WORDS: [(&str, Self); 12] = [
         ("publish", Self::Write),
@@ -104,7 +106,7 @@ impl Action {
             Self::Read | Self::Assign => &[Right::Subscribe],
             Self::Write => &[Right::Publish],
             Self::Create | Self::Alter | Self::AlterConfigs => &[Right::Create],
-            Self::Delete => &[Right::Delete],
+            Self::Delete | Self::DeleteTopic => &[Right::Delete],
             Self::Describe | Self::DescribeConfigs => &Right::ALL,
             Self::DescribeOffsets | Self::DescribeProducers => &[Right::Subscribe, Right::Observe],
             Self::Observe => &[Right::Observe],
@@ -124,7 +126,7 @@ impl Action {
             Self::Read | Self::DescribeProducers => AclOperation::Read,
             Self::Write => AclOperation::Write,
             Self::Create => AclOperation::Create,
-            Self::Delete => AclOperation::Delete,
+            Self::Delete | Self::DeleteTopic => AclOperation::Delete,
             Self::Alter => AclOperation::Alter,
             Self::AlterConfigs => AclOperation::AlterConfigs,
             Self::Describe | Self::DescribeOffsets | Self::Assign | Self::Inspect => AclOperation::Describe,
@@ -148,7 +150,7 @@ pub enum NameOwner {
     Private,
 }
 
-/// The object of an [`Action`].
+/// The object of an [`AccessAction`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'r> {
     /// A topic, which need not exist.

@@ -1,8 +1,8 @@
 //! The one function that decides, for both protocols and all kinds of clients.
 
 use super::{
-    Access, Accounts, Acl, AclOperation, Action, Denied, Grant, GrantName, Identity, NameOwner, Principal,
-    Resource, Right, Rule, TargetTopic, UserName,
+    Access, AccessAction, Accounts, Acl, Denied, Grant, GrantName, Identity, NameOwner, Principal, Resource,
+    Right, Rule, TargetTopic, UserName,
 };
 use crate::topic::KAFKA_GROUPS;
 
@@ -62,7 +62,7 @@ impl<'r> Authorizer<'r, '_> {
     pub fn authorize(
         &self,
         who: &Principal,
-        action: Action,
+        action: AccessAction,
         resource: Resource<'_>,
     ) -> Result<Permit<'r>, AccessRefusal> {
         let topic = if let Resource::Topic(topic) = resource { Some(topic) } else { None };
@@ -72,7 +72,9 @@ impl<'r> Authorizer<'r, '_> {
         };
         let permit = match (who, topic) {
             (Principal::Administrator, _) => return Ok(permit(PermitReason::Rule(Rule::Administrator))),
-            (Principal::Anyone, _) if action == Action::Administer => return Err(for_administrators(who)),
+            (Principal::Anyone, _) if action == AccessAction::Administer => {
+                return Err(for_administrators(who));
+            }
             (Principal::Anyone, _) => permit(PermitReason::Open),
             (Principal::User(user), _) => permit(self.user(user, action, resource)?),
             (Principal::Client(client), _) if self.access.is_blocked(client) => {
@@ -83,7 +85,7 @@ impl<'r> Authorizer<'r, '_> {
         };
         // A peer without TLS cannot distinguish administrators from others, so it allows reads only.
         let is_read = action.rights().iter().any(|right| matches!(right, Right::Subscribe | Right::Observe));
-        let is_harmless = matches!(action, Action::Describe | Action::DescribeConfigs)
+        let is_harmless = matches!(action, AccessAction::Describe | AccessAction::DescribeConfigs)
             || *who == Principal::Anyone && is_read;
         match topic {
             Some(topic) if topic.name.as_str() == KAFKA_GROUPS && !is_harmless => {
@@ -96,7 +98,7 @@ impl<'r> Authorizer<'r, '_> {
     fn client_with_topic(
         &self,
         who: &Identity,
-        action: Action,
+        action: AccessAction,
         topic: TargetTopic<'_>,
     ) -> Result<Permit<'r>, AccessRefusal> {
         let rights = action.rights();
@@ -120,8 +122,8 @@ impl<'r> Authorizer<'r, '_> {
         }
     }
 
-    fn client(&self, who: &Identity, action: Action, resource: Resource<'_>) -> Decision<'r> {
-        use Action as A;
+    fn client(&self, who: &Identity, action: AccessAction, resource: Resource<'_>) -> Decision<'r> {
+        use AccessAction as A;
         let require = |holds: bool, lack: &str| match holds {
             true => Ok(PermitReason::Default),
             false => Err(AccessRefusal::Missing(format!("{who} {lack}"))),
@@ -187,7 +189,7 @@ impl<'r> Authorizer<'r, '_> {
         who.namespace() == Some(self.home)
     }
 
-    fn user(&self, user: &UserName, action: Action, resource: Resource<'_>) -> Decision<'r> {
+    fn user(&self, user: &UserName, action: AccessAction, resource: Resource<'_>) -> Decision<'r> {
         if self.accounts.blocked_users.contains(user) {
             let detail =
                 format!("{user} is blocked; an administrator can remove the block with `hcube unblock`");
@@ -197,7 +199,7 @@ impl<'r> Authorizer<'r, '_> {
             return Err(not_owner(user, resource));
         }
         if resource == Resource::Cluster
-            && matches!(action, Action::Connect | Action::Register | Action::Assign)
+            && matches!(action, AccessAction::Connect | AccessAction::Register | AccessAction::Assign)
         {
             return Ok(PermitReason::Default);
         }
@@ -206,11 +208,11 @@ impl<'r> Authorizer<'r, '_> {
             .ok_or_else(|| AccessRefusal::Missing(format!("no ACL can allow this to {user}; use a token")))?;
         let acls = &self.accounts.acls;
         let decided = acls.decide(user, operation, resource.in_acls()).or_else(|denial| {
-            let other = match (operation, resource) {
-                (AclOperation::Create, Resource::Topic(_)) => {
+            let other = match (action, resource) {
+                (AccessAction::Create | AccessAction::DeleteTopic, Resource::Topic(_)) => {
                     acls.decide(user, operation, Resource::Cluster.in_acls()).ok()
                 }
-                (AclOperation::IdempotentWrite, Resource::Cluster) => acls.any_write(user),
+                (AccessAction::IdempotentWrite, Resource::Cluster) => acls.any_write(user),
                 _ => None,
             };
             other.ok_or(denial)

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use hcube_broker::{Peer, Request};
 use hcube_core::access::{
-    Access, AccessChange, AccountChange, Accounts, Acl, AclOperation, AclPattern, AclPermission, AclResource,
-    Action, AdmittedNamespaces, Grantee, NameOwner, Principal, Quota, Quotas, Resource, ScramCredential,
-    ScramMechanism, StaticToken, TopicPattern, UserName, Verb,
+    Access, AccessAction, AccessChange, AccountChange, Accounts, Acl, AclOperation, AclPattern,
+    AclPermission, AclResource, AdmittedNamespaces, Grantee, NameOwner, Principal, Quota, Quotas, Resource,
+    ScramCredential, ScramMechanism, StaticToken, TopicPattern, UserName, Verb,
 };
 use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
@@ -114,7 +114,8 @@ impl AccessEntry {
             Self::Acls(number) => {
                 let user = Principal::User(Self::user(number));
                 let may_read = |name| {
-                    meta.authorize("", &user, Action::Read, Resource::Group(name, NameOwner::Own)).is_ok()
+                    meta.authorize("", &user, AccessAction::Read, Resource::Group(name, NameOwner::Own))
+                        .is_ok()
                 };
                 let exists = may_read("ac");
                 check!(

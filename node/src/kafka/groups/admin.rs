@@ -3,7 +3,7 @@
 use hcube_coordinator::assignor::{PartitionSet, by_topic};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::meta::Meta;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::consumer_group_describe_response as consumer;
@@ -132,7 +132,7 @@ fn has_hidden_topics(context: &KafkaContext, meta: &Meta, group: &GroupView) -> 
     let caller = &context.broker.caller;
     let partitions = group.members.iter().flat_map(|member| member.assigned.iter().chain(&member.target));
     let mut topics = partitions.filter_map(|(topic, _)| meta.topic_by_id(*topic));
-    caller.is_user() && topics.any(|topic| caller.check(meta, Action::Describe, &topic.name).is_err())
+    caller.is_user() && topics.any(|topic| caller.check(meta, AccessAction::Describe, &topic.name).is_err())
 }
 
 fn consumer_member(meta: &Meta, member: MemberView) -> consumer::Member {

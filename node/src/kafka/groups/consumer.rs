@@ -6,7 +6,7 @@ use hcube_coordinator::assignor::{Assignor, by_topic};
 use hcube_coordinator::consumer::{ConsumerInfo, Heartbeat, HeartbeatResult, JOINING};
 use hcube_coordinator::request::{GroupRequest, GroupResponse};
 use hcube_coordinator::topics::compile;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
 use kacrab_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kacrab_protocol::generated::{
@@ -59,9 +59,9 @@ fn parse(
     request: &ConsumerGroupHeartbeatRequestData,
 ) -> Result<Heartbeat, KafkaError> {
     let (meta, caller) = (context.broker.handle.meta(), &context.broker.caller);
-    caller.kafka_group(&meta, request.group_id.as_str(), Action::Read)?;
+    caller.kafka_group(&meta, request.group_id.as_str(), AccessAction::Read)?;
     for name in request.subscribed_topic_names.iter().flatten() {
-        caller.check(&meta, Action::Assign, &parse_name(name)?)?;
+        caller.check(&meta, AccessAction::Assign, &parse_name(name)?)?;
     }
     let pattern = request.subscribed_topic_regex.as_ref().map(ToString::to_string);
     if let Some(pattern) = &pattern {

@@ -7,7 +7,7 @@ use hcube_api::{Code, Problem};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::meta::Topic;
@@ -190,7 +190,7 @@ async fn fetch_group(
 ) -> Result<Vec<FetchedTopic>, i16> {
     let broker = &context.broker;
     // First, so that a transaction that ends meanwhile is either unstable or among the offsets.
-    let unstable = match broker.kafka_group(group.as_str(), Action::Describe) {
+    let unstable = match broker.kafka_group(group.as_str(), AccessAction::Describe) {
         Ok(id) if requires_stable => {
             broker.unstable_partitions(&id).await.map_err(|problem| code(&problem.into()))?
         }
@@ -198,7 +198,7 @@ async fn fetch_group(
     };
     let mut topics = fetch_committed(context, group, sender, wanted).await?;
     for topic in topics.iter_mut().filter(|_| !unstable.is_empty()) {
-        let Ok(found) = topic.key.find(broker, Action::DescribeOffsets).await else { continue };
+        let Ok(found) = topic.key.find(broker, AccessAction::DescribeOffsets).await else { continue };
         let is_unstable =
             |index: i32| u16::try_from(index).is_ok_and(|index| unstable.contains(&(found.id, index)));
         for (_, commit) in
@@ -217,8 +217,9 @@ async fn fetch_committed(
     wanted: Wanted,
 ) -> Result<Vec<FetchedTopic>, i16> {
     let broker = &context.broker;
-    let named = broker.kafka_group(group.as_str(), Action::Describe);
-    let action = named.as_ref().map_or(Action::DescribeOffsets, |group| broker.caller.offsets_action(group));
+    let named = broker.kafka_group(group.as_str(), AccessAction::Describe);
+    let action =
+        named.as_ref().map_or(AccessAction::DescribeOffsets, |group| broker.caller.offsets_action(group));
     let mut found: Vec<Result<Arc<Topic>, KafkaError>> = Vec::new();
     for (key, _) in wanted.iter().flatten() {
         found.push(key.find(broker, action).await);
@@ -260,7 +261,7 @@ pub(in crate::kafka) fn topic_code(problem: &Problem) -> i16 {
 /// The offsets in the topics that exist, and that the client may read.
 fn all_topics(
     context: &KafkaContext,
-    action: Action,
+    action: AccessAction,
     commits: BTreeMap<TopicId, BTreeMap<i32, Commit>>,
 ) -> Vec<FetchedTopic> {
     let meta = context.broker.handle.meta();

@@ -3,7 +3,7 @@
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::GroupRequest;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
 use kacrab_protocol::KafkaUuid;
 use kacrab_protocol::generated::{
@@ -77,7 +77,11 @@ async fn hold(
         let transaction =
             transactions::named(broker, &request.transactional_id, number, epoch, version >= JOINS_VERSION)?;
         broker
-            .hold_offsets(&broker.kafka_group(request.group_id.as_str(), Action::Read)?, commits, transaction)
+            .hold_offsets(
+                &broker.kafka_group(request.group_id.as_str(), AccessAction::Read)?,
+                commits,
+                transaction,
+            )
             .await
     };
     held.await.map_err(|problem| transactions::code(&problem, false))?;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use hcube_broker::slot::{ProducerView, TransactionalIdState};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 
 use hcube_coordinator::topics::compile;
 use hcube_core::ids::Slot;
@@ -97,7 +97,7 @@ pub(in crate::kafka) async fn describe(
     for name in request.transactional_ids {
         let found = async {
             broker.memory.check()?;
-            let id = broker.transactional_id(name.as_str(), Action::Describe)?;
+            let id = broker.transactional_id(name.as_str(), AccessAction::Describe)?;
             let (state, _) = broker.describe_transactional_id(id.clone()).await?;
             let state = state.and_then(|state| broker.observed(&id, state));
             let open = state.as_ref().and_then(|state| state.transaction.as_ref());
@@ -143,8 +143,9 @@ pub(in crate::kafka) async fn describe_producers(
     let broker = &context.broker;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let found =
-            TopicKey::new(topic.name.clone(), KafkaUuid::ZERO).find(broker, Action::DescribeProducers).await;
+        let found = TopicKey::new(topic.name.clone(), KafkaUuid::ZERO)
+            .find(broker, AccessAction::DescribeProducers)
+            .await;
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let response = PartitionResponse::default().with_partition_index(index);

@@ -3,7 +3,7 @@
 use hcube_api::access::{AccessDecision, AccessRules};
 use hcube_api::accounts::{AccessDetails, AccessStatus, RightQuery, UserAcl, UserList};
 use hcube_api::{Code, Problem};
-use hcube_core::access::{AccountChange, AclPattern, Action, Principal, Resource};
+use hcube_core::access::{AccessAction, AccountChange, AclPattern, Principal, Resource};
 use hcube_core::topic::Name;
 use hcube_core::{feature, limits};
 
@@ -28,7 +28,10 @@ impl BrokerClient {
             change,
             AccountChange::SetPasswords(_) | AccountChange::AddAcls(_) | AccountChange::RemoveAcls(_)
         );
-        self.authorize(if is_for_users { Action::Alter } else { Action::Administer }, Resource::Cluster)?;
+        self.authorize(
+            if is_for_users { AccessAction::Alter } else { AccessAction::Administer },
+            Resource::Cluster,
+        )?;
         let reply = match change {
             AccountChange::Rules { change, token_observes: false, observing_grants }
                 if observing_grants.is_empty() =>
@@ -80,7 +83,7 @@ impl BrokerClient {
         status.identity = self.caller.name();
         status.scope = names.scope.to_owned();
         status.observes = names.observes;
-        status.inspects = self.authorize(Action::Inspect, Resource::Cluster).is_ok();
+        status.inspects = self.authorize(AccessAction::Inspect, Resource::Cluster).is_ok();
         status.secrets = secrets(&meta, self.caller.token_id());
         status.secrets.retain(|secret| {
             status.inspects || status.identity.strip_prefix("token:") == Some(&secret.token)
@@ -89,7 +92,7 @@ impl BrokerClient {
     }
 
     pub fn list_users(&self) -> Result<UserList, Problem> {
-        self.authorize(Action::Inspect, Resource::Cluster)?;
+        self.authorize(AccessAction::Inspect, Resource::Cluster)?;
         let accounts = &self.handle.meta().accounts;
         self.memory.add(ACL_BYTES * (accounts.users.len() + accounts.acls.iter().count()))?;
         let mut list = UserList::default();
@@ -117,8 +120,8 @@ impl BrokerClient {
     /// # Errors
     /// `invalid-argument`, `invalid-name`; `forbidden` if a client without administrative rights names another identity.
     pub fn explain_right(&self, query: &RightQuery) -> Result<AccessDecision, Problem> {
-        let Some((_, action)) = Action::WORDS.into_iter().find(|(word, _)| *word == query.verb) else {
-            let words = Action::WORDS.map(|(word, _)| word).join(", ");
+        let Some((_, action)) = AccessAction::WORDS.into_iter().find(|(word, _)| *word == query.verb) else {
+            let words = AccessAction::WORDS.map(|(word, _)| word).join(", ");
             return Err(Problem::invalid(format!("unknown verb {:?}: use one of {words}", query.verb)));
         };
         let named =
@@ -126,7 +129,7 @@ impl BrokerClient {
         let who = match named.filter(|other| *other != self.caller.principal) {
             Some(other) => {
                 let only_own = format!("{} may only check its own rights", self.caller.name());
-                self.authorize(Action::Inspect, Resource::Cluster)
+                self.authorize(AccessAction::Inspect, Resource::Cluster)
                     .map_err(|problem| Problem::new(problem.code, only_own))?;
                 &Caller::new(&self.caller.home, other)
             }
@@ -142,6 +145,11 @@ impl BrokerClient {
                 topic = query.name.parse()?;
                 Resource::Topic(meta.target_topic(&topic))
             }
+        };
+        let action = if action == AccessAction::Delete && query.resource == "topic" {
+            AccessAction::DeleteTopic
+        } else {
+            action
         };
         let decision = who.explain(&meta, action, resource);
         let allowed = decision.is_ok();

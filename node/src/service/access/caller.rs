@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hcube_api::access::Sha256Hex;
 use hcube_api::{Code, Problem};
 use hcube_core::access::{
-    Access, AccessRefusal, Action, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Principal, Quota,
-    Resource, TargetTopic, UserName, check_namespace, scope_of_owner,
+    Access, AccessAction, AccessRefusal, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Principal,
+    Quota, Resource, TargetTopic, UserName, check_namespace, scope_of_owner,
 };
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Meta, Topic};
@@ -29,9 +29,9 @@ pub(crate) const REFUSED_GROUP: &str = "group";
 pub(crate) const REFUSED_TRANSACTIONAL_ID: &str = "transactional-id";
 pub(crate) const REFUSED_CLUSTER: &str = "cluster";
 /// The right to publish messages.
-pub(crate) const PUBLISH: Action = Action::Write;
+pub(crate) const PUBLISH: AccessAction = AccessAction::Write;
 /// The right to read messages, also as a consumer group.
-pub(crate) const SUBSCRIBE: Action = Action::Read;
+pub(crate) const SUBSCRIBE: AccessAction = AccessAction::Read;
 
 /// The sender of a request.
 #[derive(Debug, Clone)]
@@ -179,19 +179,24 @@ impl Caller {
     ///
     /// # Errors
     /// `forbidden`, or `unauthorized` if the token or the user has ended since the login.
-    pub fn authorize(&self, meta: &Meta, action: Action, resource: Resource<'_>) -> Result<String, Problem> {
+    pub fn authorize(
+        &self,
+        meta: &Meta,
+        action: AccessAction,
+        resource: Resource<'_>,
+    ) -> Result<String, Problem> {
         self.check_login(meta)?;
         let permit = meta.authorize(&self.home, &self.principal, action, resource);
         permit.map(|permit| permit.owner).map_err(|refusal| forbidden(&refusal, resource))
     }
 
     /// [`Self::authorize`] for the topic with this name.
-    pub fn check(&self, meta: &Meta, action: Action, topic: &Name) -> Result<String, Problem> {
+    pub fn check(&self, meta: &Meta, action: AccessAction, topic: &Name) -> Result<String, Problem> {
         self.authorize(meta, action, Resource::Topic(meta.target_topic(topic)))
     }
 
     pub(super) fn check_connect(&self, meta: &Meta) -> Result<(), Problem> {
-        self.authorize(meta, Action::Connect, Resource::Cluster).map(drop)
+        self.authorize(meta, AccessAction::Connect, Resource::Cluster).map(drop)
     }
 
     /// A token or a user may have been removed, and another one created with its name.
@@ -223,7 +228,7 @@ impl Caller {
     /// # Errors
     /// `forbidden` if the client is no administrator, `invalid-argument` if the name cannot be a namespace.
     pub fn choose_owner(&self, meta: &Meta, owner: String) -> Result<String, Problem> {
-        self.authorize(meta, Action::ChooseOwner, Resource::Cluster).map_err(|problem| {
+        self.authorize(meta, AccessAction::ChooseOwner, Resource::Cluster).map_err(|problem| {
             Problem::new(problem.code, format!("cannot choose the owner of a topic: {}", problem.detail))
         })?;
         check_namespace(&owner).map_err(|error| Problem::invalid(format!("owner: {error}")))?;
@@ -234,7 +239,7 @@ impl Caller {
     pub(super) fn explain(
         &self,
         meta: &Meta,
-        action: Action,
+        action: AccessAction,
         resource: Resource<'_>,
     ) -> Result<String, String> {
         let permit = meta
@@ -255,7 +260,7 @@ impl Caller {
     }
 
     /// Waits until the sender may no longer do something with a topic, and returns the reason.
-    pub async fn revoked(&self, handle: &Handle, action: Action, topic: &Topic) -> Problem {
+    pub async fn revoked(&self, handle: &Handle, action: AccessAction, topic: &Topic) -> Problem {
         if matches!(self.principal, Principal::Anyone | Principal::Administrator) {
             return std::future::pending().await;
         }

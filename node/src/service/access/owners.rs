@@ -6,7 +6,7 @@ use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::GroupView;
 use hcube_coordinator::topics::GroupCaller;
 use hcube_core::access::{
-    Access, Action, Identity, NameOwner, Principal, Resource, ScopedNames, check_namespace, join_scope,
+    Access, AccessAction, Identity, NameOwner, Principal, Resource, ScopedNames, check_namespace, join_scope,
     split_scope,
 };
 use hcube_core::ids::TopicId;
@@ -19,7 +19,7 @@ impl Caller {
     /// How the sender names groups. One that only observes has none of its own, and uses the stored names.
     pub fn group_names(&self, meta: &Meta) -> ScopedNames<'_> {
         let observes =
-            meta.authorize(&self.home, &self.principal, Action::Observe, Resource::Cluster).is_ok();
+            meta.authorize(&self.home, &self.principal, AccessAction::Observe, Resource::Cluster).is_ok();
         match &self.principal {
             Principal::Client(who) if observes && !meta.access.may_have_verbs(&self.home, who) => {
                 ScopedNames { scope: "", observes }
@@ -56,12 +56,12 @@ impl Caller {
     }
 
     /// The right on a topic with which the sender sees the offsets of a group there.
-    pub fn offsets_action(&self, group: &GroupId) -> Action {
-        if self.only_observes(&group.scope) { Action::Observe } else { Action::DescribeOffsets }
+    pub fn offsets_action(&self, group: &GroupId) -> AccessAction {
+        if self.only_observes(&group.scope) { AccessAction::Observe } else { AccessAction::DescribeOffsets }
     }
 
     /// The Kafka group with this name, if the sender may do this with it.
-    pub fn kafka_group(&self, meta: &Meta, text: &str, action: Action) -> Result<GroupId, Problem> {
+    pub fn kafka_group(&self, meta: &Meta, text: &str, action: AccessAction) -> Result<GroupId, Problem> {
         let (scope, name) = self.group_names(meta).resolve(text);
         self.authorize(meta, action, self.group_resource((scope, name)))?;
         Ok(GroupId { scope: scope.to_owned(), name: name.to_owned() })
@@ -72,7 +72,7 @@ impl Caller {
         &self,
         meta: &Meta,
         text: &str,
-        action: Action,
+        action: AccessAction,
     ) -> Result<TransactionalId, Problem> {
         let (scope, name) = self.id_names(meta).resolve(text);
         self.authorize(meta, action, self.id_resource((scope, name)))?;
@@ -90,18 +90,20 @@ impl Caller {
         } else {
             check_namespace(namespace).ok().map(|()| (namespace, name))?
         };
-        self.authorize(meta, Action::DescribeOffsets, Resource::Group(name, foreign(scope))).ok()?;
+        self.authorize(meta, AccessAction::DescribeOffsets, Resource::Group(name, foreign(scope))).ok()?;
         Some(GroupId { scope: scope.to_owned(), name: name.to_owned() })
     }
 
     /// Whether a list of Kafka's groups may name this one.
     pub fn may_list(&self, meta: &Meta, group: &GroupId) -> bool {
-        self.authorize(meta, Action::Describe, self.group_resource((&group.scope, &group.name))).is_ok()
-            || group.scope.is_empty() && self.authorize(meta, Action::Inspect, Resource::Cluster).is_ok()
+        self.authorize(meta, AccessAction::Describe, self.group_resource((&group.scope, &group.name))).is_ok()
+            || group.scope.is_empty()
+                && self.authorize(meta, AccessAction::Inspect, Resource::Cluster).is_ok()
     }
 
     pub fn observes_topic(&self, meta: &Meta, topic: TopicId) -> bool {
-        meta.topic_by_id(topic).is_some_and(|topic| self.check(meta, Action::Observe, &topic.name).is_ok())
+        meta.topic_by_id(topic)
+            .is_some_and(|topic| self.check(meta, AccessAction::Observe, &topic.name).is_ok())
     }
 
     /// Removes from the group of another owner all topics that the sender does not observe. Returns whether any is left.
@@ -114,7 +116,7 @@ impl Caller {
             let names = &mut member.subscription.names;
             let before = names.len() + member.assigned.len();
             names.retain(|name| {
-                name.parse().is_ok_and(|name| self.check(meta, Action::Observe, &name).is_ok())
+                name.parse().is_ok_and(|name| self.check(meta, AccessAction::Observe, &name).is_ok())
             });
             member.assigned.retain(|(topic, _)| self.observes_topic(meta, *topic));
             member.target.retain(|(topic, _)| self.observes_topic(meta, *topic));
@@ -145,14 +147,14 @@ impl Caller {
         meta: &Meta,
         topic: &Topic,
         name: &Name,
-        action: Action,
+        action: AccessAction,
     ) -> Result<Name, Problem> {
         if self.scope == topic.owner {
             return Ok(name.clone());
         }
         let group = self.kafka_group(meta, name.as_str(), action)?;
         if self.only_observes(&group.scope) {
-            self.authorize(meta, Action::Observe, as_resource(topic))?;
+            self.authorize(meta, AccessAction::Observe, as_resource(topic))?;
         }
         stored_name(&group.scope, &group.name)
     }
@@ -161,7 +163,7 @@ impl Caller {
     pub fn own_group_name(&self, meta: &Meta, topic: &Topic, stored: &Name) -> Option<Name> {
         let (scope, name) = split_scope(stored.as_str());
         let shown = self.group_names(meta).in_topic(&topic.owner).show(scope, name)?.parse().ok()?;
-        self.group_name(meta, topic, &shown, Action::Describe).is_ok().then_some(shown)
+        self.group_name(meta, topic, &shown, AccessAction::Describe).is_ok().then_some(shown)
     }
 
     /// The name under which a publisher of this sender is registered.
@@ -172,9 +174,9 @@ impl Caller {
     pub fn registered_name(&self, meta: &Meta, name: &Name) -> Result<Name, Problem> {
         let partition = name.as_str().strip_prefix(KAFKA_GROUPS).and_then(|rest| rest.strip_prefix('.'));
         if partition.is_some_and(|partition| partition.parse::<u16>().is_ok()) {
-            self.check(meta, Action::Write, &kafka_groups_topic())?;
+            self.check(meta, AccessAction::Write, &kafka_groups_topic())?;
         }
-        self.authorize(meta, Action::Register, Resource::Cluster)?;
+        self.authorize(meta, AccessAction::Register, Resource::Cluster)?;
         stored_name(&self.scope, name.as_str())
     }
 }

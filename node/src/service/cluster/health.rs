@@ -5,7 +5,7 @@ use hcube_api::health::ClusterHealth;
 use hcube_broker::damage::{DamageReport, LostRecords};
 use hcube_broker::request::NodeReport;
 use hcube_broker::{Illness, LinkQuality};
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
@@ -66,7 +66,7 @@ fn facts(view: &ClusterView, caller: &Caller, node: NodeId, report: &NodeReport)
 }
 
 fn data_facts(meta: &Meta, caller: &Caller, damage: &DamageReport) -> DataFacts {
-    let may_see = |name: Name| caller.check(meta, Action::Describe, &name).is_ok();
+    let may_see = |name: Name| caller.check(meta, AccessAction::Describe, &name).is_ok();
     let lost = |records: &LostRecords| LostOffsets {
         topic: records.topic.parse().is_ok_and(may_see).then(|| records.topic.clone()),
         partition: records.partition,

@@ -13,7 +13,7 @@ use hcube_broker::request::StartPosition;
 use hcube_broker::transaction::Isolation;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
 use hcube_coordinator::topics::named;
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, alias_of, is_alias, kafka_groups_topic, slot_of};
@@ -90,7 +90,7 @@ fn readable(
     found.retain(|found| {
         let name = &found.topic.name;
         topic.is_none_or(|topic| name == topic)
-            && broker.caller.check(&meta, Action::DescribeOffsets, name).is_ok()
+            && broker.caller.check(&meta, AccessAction::DescribeOffsets, name).is_ok()
     });
     found
 }
@@ -245,14 +245,14 @@ impl GroupInTopic {
     /// # Errors
     /// `unknown-topic`, `unknown-group`, `forbidden`; those of the coordinator.
     pub async fn find(broker: &BrokerClient, topic: &Name, alias: &Name) -> Result<Self, Problem> {
-        let topic = broker.topic(topic, Action::DescribeOffsets).await?;
+        let topic = broker.topic(topic, AccessAction::DescribeOffsets).await?;
         let mut name = alias.to_string();
         if is_alias(alias) {
             let mut names = broker.list_kafka_groups(false, false).await?.into_iter().map(|(name, _)| name);
             name = names.find(|name| alias_of(name) == *alias).unwrap_or(name);
         }
         let call = broker.group_call(
-            broker.kafka_group(&name, Action::Describe)?,
+            broker.kafka_group(&name, AccessAction::Describe)?,
             MemberRef::default(),
             GroupRequest::Describe,
         );

@@ -10,7 +10,7 @@ use hcube_api::{Code, Problem};
 use hcube_broker::transaction::{
     ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
 };
-use hcube_core::access::Action;
+use hcube_core::access::AccessAction;
 use hcube_core::key::Partitioner;
 use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, Record};
@@ -88,7 +88,7 @@ pub(crate) async fn publish_atomically(
         Some((publisher, _)) => format!("hcube.atomic.{publisher}"),
         None => format!("hcube.atomic-{}-{}", broker.handle.status().node, borrowed.1),
     };
-    let id = broker.transactional_id(&name, Action::Write)?;
+    let id = broker.transactional_id(&name, AccessAction::Write)?;
     let mut partitions = Vec::new();
     for messages in topics {
         broker.allow_transactions(&messages.topic).await.map_err(before_commit)?;

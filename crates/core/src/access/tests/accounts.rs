@@ -28,7 +28,7 @@ impl Rules {
         version
     }
 
-    fn allows(&self, who: &str, action: Action, resource: Resource<'_>) -> bool {
+    fn allows(&self, who: &str, action: AccessAction, resource: Resource<'_>) -> bool {
         Authorizer { access: &self.access, accounts: &self.accounts, home: HOME }
             .authorize(&parsed(who), action, resource)
             .is_ok()
@@ -64,22 +64,26 @@ fn acls_apply_only_to_users_and_a_namespace_lets_others_observe_only_its_own_top
     let name = parsed("orders");
     let topic = |owner| Resource::Topic(TargetTopic { name: &name, owner: Some(owner) });
     assert_eq!(
-        ["shop", "billing", ""].map(|owner| rules.allows("monitoring/lag", Action::Observe, topic(owner))),
+        ["shop", "billing", ""].map(|owner| rules.allows(
+            "monitoring/lag",
+            AccessAction::Observe,
+            topic(owner)
+        )),
         [true, false, false]
     );
     assert_eq!(
-        ["monitoring/lag", "User:a"].map(|who| rules.allows(who, Action::Read, topic("shop"))),
+        ["monitoring/lag", "User:a"].map(|who| rules.allows(who, AccessAction::Read, topic("shop"))),
         [false, true]
     );
     let groups = crate::topic::kafka_groups_topic();
     assert!(!rules.allows(
         "User:a",
-        Action::Read,
+        AccessAction::Read,
         Resource::Topic(TargetTopic { name: &groups, owner: Some("") })
     ));
     rules.apply(change).unwrap();
     assert!(
-        !rules.allows("monitoring/lag", Action::Observe, topic("shop")),
+        !rules.allows("monitoring/lag", AccessAction::Observe, topic("shop")),
         "an older operator removes the right"
     );
 }
