@@ -88,7 +88,7 @@ def requests(rng: random.Random, topic: str, group: str, producer: str) -> Itera
     for name in ["ListGroups", "ListTransactions", "ListPartitionReassignments", "DescribeClientQuotas", "DescribeCluster"]:
         yield name, 0, {}
     yield "DescribeLogDirs", 4, {"Topics": []}
-    yield "DescribeUserSCRAMCredentials", 0, {"Users": [{"Name": "none"}]}
+    yield "DescribeUserSCRAMCredentials", 0, {"Users": [{"Name": "none"}] * rng.choice([1, 2])}
     yield "AlterUserSCRAMCredentials", 0, {"Deletions": [{"Name": "none", "Mechanism": 1}]}
     yield "AlterClientQuotas", 0, {"Entries": [{"Entity": [{"Type": "user", "Name": "none"}], "Ops": [{"Key": "producer_byte_rate", "Remove": True}]}]}
     acl = {"ResourceType": "TOPIC", "ResourcePatternType": "LITERAL", "Principal": "User:none", "Operation": "READ", "PermissionType": "ALLOW"}

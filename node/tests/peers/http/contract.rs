@@ -77,6 +77,9 @@ async fn every_endpoint_is_served_as_documented() {
         }
     }
     for endpoint in routes().iter().filter(|endpoint| endpoint.port == Port::Admin) {
+        if endpoint.operation == OperationId::RetireSecrets {
+            super::access::put_token(&cube, "ci", "a secret", "publish").await;
+        }
         // Successful requests are tested in `members`.
         let path = endpoint.path.replace("{topic}", "t").replace("{node_id}", "99").replace("{token}", "ci");
         let received = send(cube.admin(1, endpoint.method.clone(), &path)).await;

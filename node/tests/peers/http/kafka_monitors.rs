@@ -54,5 +54,5 @@ async fn monitors_see_a_healthy_cluster_and_create_no_internal_topic() {
     let request = messages::DescribeUserScramCredentialsRequestData::default().with_users(Some(users));
     let users =
         call!(DescribeUserScramCredentials, 0, request, DescribeUserScramCredentialsResponseData).results;
-    assert_eq!((users.len(), users[0].error_code.into()), (1, ErrorCode::ResourceNotFound));
+    assert_eq!((users.len(), users[0].error_code.into()), (1, ErrorCode::DuplicateResource));
 }
