@@ -83,6 +83,9 @@ pub struct Args {
     /// At that port, a client without a login is User:ANONYMOUS, which needs ACLs like any user
     #[arg(long, env = "HCUBE_KAFKA_ANONYMOUS")]
     pub kafka_anonymous: bool,
+    /// Time after which a user with a password must log in again, as `connections.max.reauth.ms` of Kafka; 0 for never
+    #[arg(long, env = "HCUBE_KAFKA_REAUTH_MS", value_name = "MS", default_value_t = 0)]
+    pub kafka_reauth_ms: u32,
     /// Listen on other addresses than loopback although any client can read and change all data
     #[arg(long, env = "HCUBE_INSECURE", conflicts_with = "tls_dir")]
     pub insecure: bool,
@@ -172,6 +175,7 @@ impl Args {
                 .zip(self.kafka_client_ca.clone()),
             plaintext_port: self.user_port(self.kafka_plaintext_port.as_deref())?,
             allows_anonymous: self.kafka_anonymous,
+            reauthentication_ms: self.kafka_reauth_ms,
         };
         // An empty environment variable sets nothing.
         let origins = self.allowed_origin.iter().filter(|origin| !origin.trim().is_empty());
@@ -234,6 +238,7 @@ impl Args {
             ("HCUBE_KAFKA_CLIENT_CA", list(self.kafka_client_ca.iter().map(path))),
             ("HCUBE_KAFKA_PLAINTEXT_PORT", list(&self.kafka_plaintext_port)),
             ("HCUBE_KAFKA_ANONYMOUS", self.kafka_anonymous.to_string()),
+            ("HCUBE_KAFKA_REAUTH_MS", self.kafka_reauth_ms.to_string()),
             ("HCUBE_INSECURE", self.insecure.to_string()),
             ("HCUBE_ZONE", self.zone.clone()),
             ("HCUBE_FEATURE_LEVEL", self.feature_level.to_string()),

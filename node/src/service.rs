@@ -165,6 +165,8 @@ pub struct AccessConfig {
     pub plaintext_port: Option<u16>,
     /// Whether a client without a login is `User:ANONYMOUS` there.
     pub allows_anonymous: bool,
+    /// After this many milliseconds, a user with a password must log in again. 0: never.
+    pub reauthentication_ms: u32,
 }
 
 /// What all requests of clients share.

@@ -45,12 +45,16 @@ pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting
     let replicas = usize::from(meta.replication).min(brokers);
     let majority = replicas / 2 + 1;
     let (int, long, text) = (Int(0), Long(-1), Choice(&[]));
+    // Tools show and manage ACLs only if there is an authorizer.
+    let has_acls = context.broker.caller.is_user() || context.broker.caller.is_administrator();
+    let authorizer = if has_acls { "org.apache.kafka.metadata.authorizer.StandardAuthorizer" } else { "" };
     let own = [
-        ("authorizer.class.name", text, String::new()),
+        ("authorizer.class.name", text, authorizer.to_owned()),
         ("auto.create.topics.enable", Boolean, true.to_string()),
         ("auto.leader.rebalance.enable", Boolean, true.to_string()),
         ("broker.id", int, id.to_owned()),
         ("connections.max.idle.ms", long, IDLE_TIMEOUT.as_millis().to_string()),
+        ("connections.max.reauth.ms", long, context.service.config.access.reauthentication_ms.to_string()),
         ("default.replication.factor", int, replicas.to_string()),
         ("delete.topic.enable", Boolean, true.to_string()),
         ("fetch.max.bytes", int, RESPONSE_BYTES_MAX.to_string()),

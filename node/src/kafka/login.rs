@@ -188,7 +188,8 @@ impl<'c> KafkaLogin<'c> {
                 "Authentication failed due to invalid credentials: check the user, the password and the mechanism with `hcube user list`",
             )),
             Some(Ok((since, response))) => {
-                let user = Arc::new(Caller::user(exchange.user.clone(), Some(since)));
+                let user = Caller::user(exchange.user.clone(), Some(since));
+                let user = Arc::new(user.expiring(self.service.config.access.reauthentication_ms));
                 let session = self.admit_sender(SenderProof::User(&user)).await?;
                 self.state().user = Some(user);
                 Ok((response.into(), Some(session.caller)))

@@ -99,6 +99,11 @@ impl Caller {
         Self { user_since: since, ..Self::new(&Arc::default(), Principal::User(name)) }
     }
 
+    /// Ends the login after this many milliseconds, or never for 0.
+    pub fn expiring(self, ms: u32) -> Self {
+        Self { expires_at: (ms > 0).then(|| SystemTime::now() + Duration::from_millis(ms.into())), ..self }
+    }
+
     /// The holder of an invitation, which has no rights for topics.
     pub fn invited(name: Name) -> Self {
         Self { tenant: None, ..Self::new(&Arc::default(), Principal::Client(Identity::Token { name })) }
