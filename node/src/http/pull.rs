@@ -99,7 +99,7 @@ async fn serve(
         }
     };
     let mut chunks = tokio::select! {
-        chunks = chunks => chunks?,
+        chunks = chunks => chunks.map_err(|problem| zone::explain(&reader, problem))?,
         // The client continues its long poll at another peer.
         () = closed(&mut phases), if query.wait_ms > 0 => return Err(shutting_down()),
         problem = zone::cut_off(&context.broker), if reader.may_lag => return Err(problem),

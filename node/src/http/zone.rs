@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use hcube_api::messages::PullQuery;
-use hcube_api::{Problem, headers};
+use hcube_api::{Code, Problem, headers};
 use hcube_core::meta::{Member, Topic};
 use hcube_core::topic::slot_of;
 use http::StatusCode;
@@ -17,6 +17,7 @@ use super::response;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::member_status::MemberStates;
 use crate::service::error::isolated;
+use crate::service::reads::reader::TopicReader;
 
 /// How often a peer with a waiting reader checks its links.
 const ISOLATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,4 +68,10 @@ pub(super) async fn cut_off(broker: &BrokerClient) -> Problem {
             return isolated();
         }
     }
+}
+
+/// The broker may fail a read before [`cut_off`] ends. The reader gets the same problem either way.
+pub(super) fn explain(reader: &TopicReader, problem: Problem) -> Problem {
+    let is_cut_off = reader.may_lag && problem.code == Code::NoLeader && reader.broker.is_isolated();
+    if is_cut_off { isolated() } else { problem }
 }
