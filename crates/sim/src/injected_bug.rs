@@ -103,7 +103,7 @@ impl InjectedBug {
         use Failpoint as F;
         matches!(
             self.failpoint(),
-            Some(F::UntrustedReplicaVotes | F::RepairSkipsBatch | F::LostAfterOneReplica | F::DamagedLogKept)
+            Some(F::UntrustedReplicaVotes | F::LostAfterOneReplica | F::DamagedLogKept)
         )
     }
 

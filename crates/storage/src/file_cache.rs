@@ -54,6 +54,13 @@ impl<D: Disk> FileCache<D> {
         Ok(file)
     }
 
+    /// Call it after a failed read. A read error may have ended, or a good copy may have replaced the file.
+    pub fn refresh(&self, meta: &SortedFileMeta) {
+        if let Ok(file) = SortedFile::open(&self.disk, *meta) {
+            self.lock().files.entry(meta.id).and_modify(|(open, _)| *open = file);
+        }
+    }
+
     /// Removes a deleted file. Current readers can finish.
     pub fn remove(&self, id: SortedFileId) {
         let mut state = self.lock();

@@ -389,7 +389,10 @@ impl<D: Disk> Storage<D> {
                 _ => Err(SortedError::Missing { id: file.id, offset }),
             };
             next = row.as_ref().map_or(u64::MAX, Row::end_offset);
-            Some(row.inspect_err(|_| self.read_failed(DiskPart::File(file.id), Some((partition, offset)))))
+            Some(row.inspect_err(|_| {
+                self.files.refresh(file);
+                self.read_failed(DiskPart::File(file.id), Some((partition, offset)));
+            }))
         })
     }
 

@@ -46,6 +46,10 @@ pub fn administer(cluster: &LocalCluster, arguments: &[&str]) -> CommandOutput {
     RunningCommand::start(command).finish(seconds(120))
 }
 
+fn failed_scrub(cluster: &LocalCluster) -> serde_json::Value {
+    serde_json::from_str(&administer(cluster, &["cluster", "scrub"]).expect_code(1).stdout).unwrap()
+}
+
 fn kcat(cluster: &LocalCluster) -> CommandOutput {
     let mut kcat = Command::new("kcat");
     kcat.args(["-b", cluster.endpoint(0).trim_start_matches("http://"), "-C", "-t", "t", "-e", "-q"]);
@@ -54,9 +58,9 @@ fn kcat(cluster: &LocalCluster) -> CommandOutput {
 
 fn assert_all_read(cluster: &LocalCluster, offsets: impl Iterator<Item = usize>) {
     let expected: Vec<_> = offsets.map(value).collect();
-    assert_eq!(kcat(cluster).ok().stdout.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(kcat(cluster).ok().lines().collect::<Vec<_>>(), expected);
     assert_eq!(
-        cluster.hcube(&["pull", "t", "--from", "earliest"]).ok().stdout.lines().collect::<Vec<_>>(),
+        cluster.hcube(&["pull", "t", "--from", "earliest"]).ok().lines().collect::<Vec<_>>(),
         expected
     );
 }
@@ -83,7 +87,7 @@ fn three_damaged_replicas_repair_each_other_and_lost_messages_can_be_skipped() {
     let _ = administer(&cluster, &["cluster", "scrub"]).ok();
 
     cluster.vertices().for_each(|vertex| damage(&cluster, vertex, "sorted", 0, 0));
-    let lost = &administer(&cluster, &["cluster", "scrub"]).expect_code(1).json()["lost"];
+    let lost = &failed_scrub(&cluster)["lost"];
     assert_eq!(
         *lost,
         serde_json::json!([{ "topic": "t", "partition": 0, "first_offset": 0, "end_offset": 1 }])
@@ -103,7 +107,7 @@ fn a_log_without_a_copy_continues_only_when_the_loss_is_accepted() {
     cluster.stop_all(false);
     damage(&cluster, 0, "log", 20, 0);
     cluster.start_all();
-    let status = administer(&cluster, &["cluster", "scrub"]).expect_code(1).json();
+    let status = failed_scrub(&cluster);
     assert_eq!(status["peers"][0]["stuck_replicas"], 1);
     let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
     eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));

@@ -23,6 +23,8 @@ const TIMEOUT_MS: u64 = 2_000;
 const RETRY_TICKS: u64 = 4;
 /// A repair is stuck after this many ticks in which all voters responded, and no log grew.
 const STUCK_TICKS: u64 = 100;
+/// After this many ticks with a leader, the others are asked again. Its snapshot may wait for records that only spare entries have.
+const LEADER_TICKS: u64 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct LogRepairs(BTreeMap<ShardId, LogRepair>);
@@ -34,6 +36,8 @@ struct LogRepair {
     /// The nodes to which a request has ended.
     asked: BTreeMap<NodeId, Asked>,
     blocked_tick: Option<u64>,
+    /// Ticks with a leader.
+    led_ticks: u64,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -53,7 +57,7 @@ pub(super) fn untrusted(replicas: &Replicas) -> Vec<ShardId> {
 
 impl LogRepairs {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let mut shards = untrusted(cx.replicas);
+        let shards = untrusted(cx.replicas);
         if shards.is_empty() {
             cx.replicas.damage = None;
         }
@@ -62,12 +66,20 @@ impl LogRepairs {
             .iter()
             .filter(|shard| **shard != ShardId::META)
             .for_each(|shard| cx.replicas.shards.review_trust(*shard));
-        shards.retain(|shard| cx.replicas.shards.role(*shard).is_some_and(|role| role.leader.is_none()));
+
         self.0.retain(|shard, _| shards.contains(shard));
         for shard in shards {
             let repair = self.0.entry(shard).or_default();
             let mut nodes = voters(cx, shard);
-            repair.decide(cx, shard, &nodes);
+            if cx.replicas.shards.role(shard).is_some_and(|role| role.leader.is_none()) {
+                repair.decide(cx, shard, &nodes);
+            } else {
+                repair.blocked_tick = None;
+                repair.led_ticks += 1;
+                if repair.led_ticks < LEADER_TICKS {
+                    continue;
+                }
+            }
             nodes.insert(cx.env.node);
             if shard == ShardId::META {
                 // All voters that this peer knows may have left.
@@ -88,6 +100,7 @@ impl LogRepairs {
         let before = own_witness(cx, shard).last;
         if let Ok(Answer::Witness(witness)) = result {
             let mut witness = (**witness).clone();
+            cx.replicas.shards.adopt_term(shard, witness.term);
             if let Some((index, term, conf, state)) = witness.metadata.take()
                 && shard == ShardId::META
                 && Meta::decode(state.clone()).is_ok()

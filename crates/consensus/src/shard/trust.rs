@@ -106,16 +106,22 @@ impl Shard {
 
     fn may_adopt(&self) -> bool {
         let raft = &self.raw.raft;
-        self.trust != Trust::Full
-            && raft.state == StateRole::Follower
-            && raft.leader_id == INVALID_ID
-            && raft.snap().is_none()
+        self.trust != Trust::Full && raft.state == StateRole::Follower && raft.snap().is_none()
+    }
+
+    /// No older leader may take what the sender of entries has committed for its own.
+    pub fn adopt_term(&mut self, term: u64) {
+        if self.trust != Trust::Full && term > self.raw.raft.term {
+            self.raw.raft.become_follower(term, INVALID_ID);
+        }
     }
 
     pub fn adopt(&mut self, entry: Entry, link: EntryLink) -> Option<()> {
         let Entry { index, term, kind, data } = entry;
         let is_valid = kind != CONF || ConfChange::decode(&data).is_ok();
-        let entry_type = entry_type(kind).ok().filter(|_| is_valid && self.may_adopt())?;
+        let entry_type = entry_type(kind).ok().filter(|_| {
+            is_valid && self.may_adopt() && (link.is_committed || self.raw.raft.leader_id == INVALID_ID)
+        })?;
         let raft = &mut self.raw.raft;
         let log = &raft.raft_log;
         if index <= log.committed {
@@ -139,9 +145,9 @@ impl Shard {
                 .rfind(|earlier| earlier.entry_type == entry_type)
                 .map_or(0, |earlier| earlier.index);
         }
-        if replaces || term > raft.term {
+        if replaces {
             // A leader of the current term may count on the entries that are replaced.
-            raft.become_follower(term.max(raft.term + 1), INVALID_ID);
+            raft.become_follower(raft.term + 1, INVALID_ID);
         }
         let entry = eraftpb::Entry { index, term, entry_type, data, ..Default::default() };
         raft.raft_log.maybe_append(index - 1, previous_term, commit, &[entry]).map(drop)
@@ -160,10 +166,6 @@ impl Shard {
         if !base.conf.contains(self.replica) {
             metadata.mut_conf_state().learners.push(self.replica.0);
         }
-        let raft = &mut self.raw.raft;
-        if base.term > raft.term {
-            raft.become_follower(base.term, INVALID_ID);
-        }
-        raft.restore(snapshot);
+        self.raw.raft.restore(snapshot);
     }
 }

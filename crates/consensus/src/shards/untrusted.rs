@@ -52,7 +52,12 @@ impl Shards {
         self.shards.get(&shard)?.describe_entry(index)
     }
 
-    /// Adds entries of any replica to an untrusted log without a leader, as far as they certainly continue it.
+    /// Call it with the term of a sender, before its entries or its base are adopted.
+    pub fn adopt_term(&mut self, shard: ShardId, term: u64) {
+        self.with(shard, |shard| shard.adopt_term(term));
+    }
+
+    /// Adds entries of any replica to an untrusted log, as far as they certainly continue it. With a leader, only committed ones.
     pub fn adopt(&mut self, shard: ShardId, mut entries: impl Iterator<Item = (Entry, EntryLink)>) {
         self.with(shard, |shard| entries.try_for_each(|(entry, link)| shard.adopt(entry, link)));
     }

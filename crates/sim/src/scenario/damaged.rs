@@ -137,11 +137,15 @@ impl DamagedRun {
         for (path, bytes) in machine.disk.files().into_iter().filter(|(path, _)| !path.ends_with(".tmp")) {
             let mut content = vec![0; bytes as usize];
             let file = machine.disk.open(&path).expect("it is listed");
-            (0..)
-                .step_by(8)
-                .zip(content.chunks_mut(8))
-                .for_each(|(at, part)| _ = file.read_exact_at(part, at));
-            for byte in (0..content.len()).filter(|byte| content[*byte..].starts_with(text)) {
+            if file.read_exact_at(&mut content, 0).is_err() {
+                (0..)
+                    .step_by(8)
+                    .zip(content.chunks_mut(8))
+                    .for_each(|(at, part)| _ = file.read_exact_at(part, at));
+            }
+            for byte in (0..content.len())
+                .filter(|byte| content[*byte] == text[0] && content[*byte..].starts_with(text))
+            {
                 machine.injure(&path, &injury(byte));
             }
         }

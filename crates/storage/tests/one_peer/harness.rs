@@ -44,11 +44,12 @@ impl SinglePeer {
     pub fn bootstrap(dir: &Path) -> Self {
         let disk = RealDisk::open(dir).expect("open an empty directory");
         let member = Some(MemberIdentity { cluster: CLUSTER, node: NODE });
-        DiskIdentity { incarnation: INCARNATION, member }.store(&disk).expect("write to disk");
-        let (mut log, _) = Log::open(disk, log_config()).expect("open an empty log");
+        DiskIdentity { incarnation: INCARNATION, member: None }.store(&disk).expect("write to disk");
+        let (mut log, _) = Log::open(disk.clone(), log_config()).expect("open an empty log");
         log.write(&start::genesis_ops(&initial_metadata(), NODE)).expect("write to disk");
         log.sync().expect("sync the disk");
-        drop(log);
+        DiskIdentity { incarnation: INCARNATION, member }.store(&disk).expect("write to disk");
+        drop((log, disk));
         Self::open(dir)
     }
 
