@@ -133,9 +133,12 @@ impl Vitals {
         let count = connected.clone().count();
         let suspected = connected.clone().filter(|(_, link)| link.is_suspected()).count();
         let (sync_ms, slowest_sync_ms) = (self.disk.typical_ms(), self.disk.slowest_ms());
+        // If large packets are the cause, the links without any still work and hide the illness.
+        let wants_padding = self.links.values().any(LinkMeter::has_just_vanished);
         connected.map(move |(node, link)| {
             // Otherwise, a peer that loses large packets would recover as soon as it has no work.
-            let is_padded = [self.illness, link.pulse.illness].contains(&Some(Illness::CutOff));
+            let is_padded = link.pulse.wants_padding
+                || [self.illness, link.pulse.illness].contains(&Some(Illness::CutOff));
             let pulse = Pulse {
                 sent_ms: now_ms,
                 illness: self.illness,
@@ -146,6 +149,7 @@ impl Vitals {
                 has_delays_elsewhere: 2 * (suspected - usize::from(link.is_suspected())) >= count,
                 sync_ms,
                 slowest_sync_ms,
+                wants_padding,
                 padding: vec![0; if is_padded { PADDING_BYTES } else { 0 }],
             };
             (*node, pulse)

@@ -353,7 +353,7 @@ mod tests {
             sync_ms: Some(9),
             ..Pulse::default()
         };
-        check(Frame::Pulse(pulse), &[12], &[7, 1, 2, 0, 0, 0, 3, 0, 1, 9, 0, 0]);
+        check(Frame::Pulse(pulse), &[12], &[7, 1, 2, 0, 0, 0, 3, 0, 1, 9, 0, 0, 0]);
         for unknown_or_misplaced in [[11, 1, 99, 0, 0], [11, 1, 1, 1, 1]] {
             assert!(Frame::decode([&unknown_or_misplaced[..], &answer].concat().into()).is_err());
         }

@@ -78,6 +78,8 @@ pub struct Pulse {
     pub sync_ms: Option<u64>,
     /// The slowest write of the last seconds, finished or not.
     pub slowest_sync_ms: Option<u64>,
+    /// Whether a link of the sender has just become silent.
+    pub wants_padding: bool,
     /// Tests whether large packets arrive.
     pub padding: Vec<u8>,
 }

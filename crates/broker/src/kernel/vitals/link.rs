@@ -149,6 +149,10 @@ impl LinkMeter {
         self.vanished_beats.is_some()
     }
 
+    pub fn has_just_vanished(&self) -> bool {
+        self.vanished_beats.is_some_and(|beats| beats < PAUSE_BEATS)
+    }
+
     pub fn raises_alarm(&self) -> bool {
         self.vanished_beats.is_some_and(|beats| ALARM_BEATS.contains(&beats))
     }
