@@ -92,12 +92,12 @@ export function openTransactions(name) {
   if (old.length === 0) return waitingNotice({ topic: name }, waiting, "Readers continue when it ends.");
   const rows = old.slice(0, SHOWN_MAX).map((one) => {
     const { id, phase, age_ms: age, timeout_ms: timeout } = one;
-    const { name, owner } = splitOwner(id, accessStatus.value);
+    const { name: ownId, owner } = splitOwner(id, accessStatus.value);
     const partitions = one.topics.find(({ topic }) => topic === name)?.partitions ?? [];
     const end = phase !== "open" ? `It is ${phase}.` : age < timeout ? `It times out in ${duration((timeout - age) / 1000)}.` : "It has timed out.";
     const where = `${plural(partitions.length, "partition", "partitions")} ${listed(partitions.map(String))}`;
     return h("p", { key: id, class: "notice with-button" },
-      h("span", {}, h("bdi", { class: "mono" }, name), owner && ` of ${owner}`, ` began ${duration(age / 1000)} ago, and writes to ${where}. ${end}`),
+      h("span", {}, h("bdi", { class: "mono" }, ownId), owner && ` of ${owner}`, ` began ${duration(age / 1000)} ago, and writes to ${where}. ${end}`),
       phase === "open" && may("publish", name) && h("button", { type: "button", onclick: () => abort(one) }, "Abort ..."));
   });
   return h("section", { key: "transactions", "aria-label": "Open transactions" },

@@ -27,7 +27,7 @@ const CHECKS: [(&str, &str); 6] = [
     ("peers", "no peer is down or cut off"),
     ("links", "no link is broken or loses packets"),
     ("clocks", "the clocks agree"),
-    ("disks", "the disks work, and have space for new messages"),
+    ("disks", "no disk is known to be slow or almost full"),
     ("data", "no damage is known"),
     ("slots", "all slots have a leader and all their replicas"),
 ];
