@@ -373,7 +373,15 @@ impl<D: Disk> Storage<D> {
         offsets: Range<u64>,
         newest_ms: u64,
     ) -> impl Iterator<Item = Result<Row, SortedError>> {
-        let (rows, error) = match self.files.open(file) {
+        let open = self.files.open(file).and_then(|open| {
+            if open.partitions().get(&partition).is_some_and(|range| range.end_offset >= offsets.end) {
+                return Ok(open);
+            }
+            // It was damaged when it was opened.
+            self.files.refresh(file);
+            self.files.open(file)
+        });
+        let (rows, error) = match open {
             Ok(open) => (Some(open.range(partition.0, partition.1, offsets.clone())), None),
             Err(error) => (None, Some(Err(error))),
         };
