@@ -1,6 +1,7 @@
 // Reads the stored messages of several partitions in the order of time: backwards from their ends, or forwards from their starts.
 
 import { inParallel, messagesPath, request } from "./api.js";
+import { HEADER_ORDER } from "./headers.js";
 import { messagesIn } from "./holes.js";
 
 /** @typedef {import("./types.d.ts").Message} Message */
@@ -148,7 +149,7 @@ export class History {
       const path = messagesPath(this.topic, { partition, from, limit: Math.min(size, end - from), max_bytes: RESPONSE_BYTES_MAX, wait: WAIT_MS });
       try {
         /** @type {{ messages: Message[] }} */
-        const { messages } = await (await request(path, { signal: this.#abort.signal })).json();
+        const { messages } = await (await request(path, { headers: { [HEADER_ORDER]: "true" }, signal: this.#abort.signal })).json();
         if (messages.length === 0) throw new Error(`partition ${partition} did not return its message ${from}`);
         read.push(...messages.filter(({ offset }) => offset < end));
         from = messages[messages.length - 1].offset + 1;
