@@ -105,7 +105,9 @@ impl Placements {
     pub fn check(&self, machine: &Machine, peer: &Peer) {
         for (shard, _) in peer.meta().shards().filter(|(shard, _)| *shard != ShardId::META) {
             let Some(replica) = peer.replica(shard) else { continue };
-            let retired = peer.meta().is_retired(shard, replica);
+            // Untrusted metadata destroys nothing.
+            let retired =
+                peer.meta().is_retired(shard, replica) && peer.status().damage.untrusted_replicas == 0;
             let node = machine.node;
             check!(NAME, !retired, "replica {replica} of shard {shard} is retired, but still on {node:?}");
         }
