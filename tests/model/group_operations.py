@@ -45,7 +45,7 @@ def delete_group(c: Context, topic: str, group: str, via: str) -> None:
         c.command("group", "delete", name, group)
     del state.groups[group]
     c.leases.pop((state, group), None)
-    for message in state.messages:
+    for message in state.messages + state.compacted:
         message.groups.pop(group, None)
 
 

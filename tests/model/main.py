@@ -1,7 +1,9 @@
 """Applies sequences of operations to a model and to five real peers, and compares all views. HCUBE_BIN selects the build."""
 
 import argparse
+import faulthandler
 import itertools
+import os
 import shutil
 import signal
 import sys
@@ -99,14 +101,26 @@ def search(runner: Runner, options: argparse.Namespace) -> bool:
     return not failures and not totals["invalid"] and totals["abandoned"] <= totals["passed"] / 3
 
 
+def abort(cluster: Cluster, number: int) -> None:
+    """Exits without waiting for the sequences, whose threads cannot be interrupted."""
+    if number == signal.SIGALRM:
+        print(f"# a client hangs; the logs of the peers are in {cluster.local}", file=sys.stderr)
+        faulthandler.dump_traceback()
+    try:
+        cluster.command("local", "down", accepted=1)
+    finally:
+        os._exit(128 + number)
+
+
 def main() -> None:
     options = parse_options()
     if options.completeness and (violations := completeness.violations()):
         sys.exit("\n".join(violations))
     if not (options.seeds or options.minutes or options.replay):
         return
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     cluster = Cluster(Path(tempfile.mkdtemp(prefix="hcube-model-")), options.base_port, options.tls)
+    for number in signal.SIGINT, signal.SIGTERM, signal.SIGALRM:
+        signal.signal(number, lambda number, _: abort(cluster, number))
     try:
         cluster.start()
         has_passed = search(Runner(cluster, options.views, options.patience, options.parallel, options.steps), options)

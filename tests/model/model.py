@@ -20,9 +20,10 @@ class Message:
     time: int
     state: Literal["open", "committed", "aborted"] = "committed"
     groups: dict[str, Progress] = field(default_factory=dict)
+    is_compacted: bool = False
 
     def progress(self, group: str) -> Progress:
-        return self.groups.get(group, "pending")
+        return self.groups.get(group, "done" if self.is_compacted else "pending")
 
     def is_unfinished(self, group: str) -> bool:
         return self.state != "aborted" and self.progress(group) in ("pending", "leased")
@@ -54,6 +55,8 @@ class Topic:
     ends: dict[int, int] = field(default_factory=dict)
     # As in Kafka, readers also wait for an open transaction whose messages are deleted.
     deleted_open: list[Message] = field(default_factory=list)
+    # A consumer still works on a message that a compaction has removed during its lease.
+    compacted: list[Message] = field(default_factory=list)
     has_holes: bool = False
     has_deletions: bool = False
 
@@ -95,9 +98,16 @@ class Topic:
 
     def remove(self, messages: list[Message]) -> None:
         self.messages = [m for m in self.messages if m not in messages]
+        self.compacted = [m for m in self.compacted if m not in messages]
+
+    def compact(self, messages: list[Message]) -> None:
+        for message in (m for m in messages if m in self.messages):
+            leases = {name: it for name, it in message.groups.items() if it == "leased"}
+            self.compacted += [replace(message, groups=leases, is_compacted=True)] if leases else []
+        self.remove(messages)
 
     def truncate(self, partition: int, before: int) -> None:
-        deleted = [m for m in self.messages if m.record.partition == partition and m.record.offset < before]
+        deleted = [m for m in self.messages + self.compacted if m.record.partition == partition and m.record.offset < before]
         for name, group in self.groups.items():
             group.expired_min += sum(m.is_unfinished(name) and m.state == "committed" for m in deleted)
             group.expired_max += sum(m.is_unfinished(name) for m in deleted)
@@ -106,12 +116,14 @@ class Topic:
         self.has_deletions = True
 
     def having(self, group: str, progress: Progress) -> list[Message]:
-        return [m for m in self.visible() if m.progress(group) == progress]
+        return [m for m in self.visible() + self.compacted if m.progress(group) == progress]
 
     def lag(self, group: str) -> int:
-        return sum(m.is_unfinished(group) for m in self.messages)
+        return sum(m.is_unfinished(group) for m in self.messages + self.compacted)
 
     def reset(self, group: str, partition: int, offset: int) -> None:
+        for message in (m for m in self.compacted if m.record.partition == partition):
+            message.groups.pop(group, None)
         for message in self.stored(partition):
             if message.record.offset >= offset:
                 message.groups[group] = "pending"
@@ -137,7 +149,8 @@ class Topic:
         for partition in range(self.partitions):
             finished = set(self.groups)
             for offset, message in enumerate(m for m in self.stored(partition) if m.state == "committed"):
-                finished = {name for name in finished if not message.is_unfinished(name)}
+                removed = [m for m in self.compacted if m.record.partition == partition and m.record.offset < message.record.offset]
+                finished = {name for name in finished if not any(m.is_unfinished(name) for m in [*removed, message])}
                 copy.append(replace(message, record=message.record._replace(offset=offset), groups=dict.fromkeys(finished, "done")))
         for (group, partition), offset in self.positions().items():
             earlier = sum(m.state == "committed" and m.record.offset < offset for m in self.stored(partition))

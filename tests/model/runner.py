@@ -1,5 +1,6 @@
 """Runs sequences side by side on one hypercube."""
 
+import signal
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,9 @@ from context import Context
 from kafka_driver import TEMPORARY, TRANSACTION_SECONDS
 from outcomes import Inapplicable, Mismatch, Unavailable
 from steps import OPERATIONS, Step
+
+# Some calls of librdkafka have no timeout. The run gets SIGALRM if no sequence begins a step for this long.
+STALL_SECONDS = 360
 
 
 @dataclass
@@ -61,6 +65,7 @@ class Rendezvous:
 
 
 def apply(c: Context, step: Step) -> None:
+    signal.alarm(STALL_SECONDS)
     before = {short: (topic, repr(topic)) for short, topic in c.model.topics.items()}
     OPERATIONS[step.name].run(c, **step.all_arguments())
     # The newest value of a key is decided in milliseconds.

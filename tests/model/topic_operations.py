@@ -136,16 +136,16 @@ def compact(c: Context, topic: str, tombstones: str, via: str) -> None:
     replaced = state.replaced()
     require(replaced)
     c.limit("cleanup", 2)
-    state.remove(replaced)
+    state.compact(replaced)
     state.is_compacted = state.has_holes = True
     last = {m.record.partition: m for m in state.visible()}
     removable = [m for m in state.visible() if m.record.value is None and tombstones == "go"]
-    state.remove([m for m in removable if m not in last.values()])
+    state.compact([m for m in removable if m not in last.values()])
     state.has_deletions |= tombstones == "go"
 
     def compare() -> None:
         found = c.http.read(name)
-        state.remove([m for m in removable if m.record not in found])
+        state.compact([m for m in removable if m.record not in found])
         expect("messages after a compaction", found, records(state.visible()))
 
     eager = {"min.compaction.lag.ms": "0", "max.compaction.lag.ms": "1000", "delete.retention.ms": "1" if tombstones == "go" else DAY}
