@@ -169,7 +169,7 @@ def delete_kafka_group(c: Context, topic: str, group: str, via: str) -> None:
 def consume_kafka(c: Context, topic: str, group: str, protocol: str) -> None:
     """A member joins, reads all that is visible, commits and leaves."""
     name, state = c.topic(topic)
-    right = [it for it in records(state.visible()) if it.offset >= state.positions().get((group, it.partition), 0)]
+    right = [it for it in records(state.visible(for_kafka=True)) if it.offset >= state.positions().get((group, it.partition), 0)]
     # A consumer waits for a transaction that has offsets of its group.
     require(right and all(held[1] != group for it in c.model.transactions.values() for held in it.commits))
     found: list[Record] = []

@@ -21,6 +21,8 @@ class Message:
     state: Literal["open", "committed", "aborted"] = "committed"
     groups: dict[str, Progress] = field(default_factory=dict)
     is_compacted: bool = False
+    # The offset of the last message of its transaction in this partition.
+    continues_to: int = 0
 
     def progress(self, group: str) -> Progress:
         return self.groups.get(group, "done" if self.is_compacted else "pending")
@@ -71,16 +73,17 @@ class Topic:
     def committed(self) -> list[Message]:
         return [m for m in self.messages if m.state == "committed"]
 
-    def visible(self) -> list[Message]:
-        """Committed messages that wait behind no open transaction."""
+    def visible(self, for_kafka: bool = False) -> list[Message]:
+        """Committed messages that wait behind no open transaction. Only Kafka's consumers stop within a committed one."""
         visible = []
         for partition in range(self.partitions):
             if any(m.state == "open" and m.record.partition == partition for m in self.deleted_open):
                 continue
-            for message in self.stored(partition):
-                if message.state == "open":
-                    break
-                visible.append(message)
+            end = next((m.record.offset for m in self.stored(partition) if m.state == "open"), 2**63)
+            before = [m for m in self.stored(partition) if m.record.offset < end]
+            while before and before[-1].continues_to > end and not for_kafka:
+                before.pop()
+            visible += before
         return visible
 
     def replaced(self) -> list[Message]:
@@ -102,7 +105,7 @@ class Topic:
 
     def compact(self, messages: list[Message]) -> None:
         for message in (m for m in messages if m in self.messages):
-            leases = {name: it for name, it in message.groups.items() if it == "leased"}
+            leases: dict[str, Progress] = {name: it for name, it in message.groups.items() if it == "leased"}
             self.compacted += [replace(message, groups=leases, is_compacted=True)] if leases else []
         self.remove(messages)
 
@@ -151,7 +154,7 @@ class Topic:
             for offset, message in enumerate(m for m in self.stored(partition) if m.state == "committed"):
                 removed = [m for m in self.compacted if m.record.partition == partition and m.record.offset < message.record.offset]
                 finished = {name for name in finished if not any(m.is_unfinished(name) for m in [*removed, message])}
-                copy.append(replace(message, record=message.record._replace(offset=offset), groups=dict.fromkeys(finished, "done")))
+                copy.append(Message(message.record._replace(offset=offset), message.time, groups=dict.fromkeys(finished, "done")))
         for (group, partition), offset in self.positions().items():
             earlier = sum(m.state == "committed" and m.record.offset < offset for m in self.stored(partition))
             copy.commit(group, partition, Commit(0, earlier))
@@ -180,6 +183,8 @@ class Model:
         topic.append(message)
         if transaction:
             transaction.messages.append(message)
+            for earlier in set(transaction.messages) & set(topic.stored(record.partition)):
+                earlier.continues_to = record.offset
             topic.has_holes = True
 
     def end(self, producer: str, commits: bool) -> None:

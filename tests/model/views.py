@@ -25,7 +25,7 @@ def reads(c: Context, name: str, topic: Topic) -> None:
 
 
 def kafka_reads(c: Context, name: str, topic: Topic) -> None:
-    expect("read_committed", c.kafka.read(name, topic.partitions, "read_committed"), records(topic.visible()))
+    expect("read_committed", c.kafka.read(name, topic.partitions, "read_committed"), records(topic.visible(for_kafka=True)))
     # Aborted messages may be cleared at any time.
     aborted = records(m for m in topic.messages if m.state == "aborted")
     found = [record for record in c.kafka.read(name, topic.partitions, "read_uncommitted") if record not in aborted]
