@@ -63,8 +63,6 @@ class Kafka:
             "bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in cluster.ports[:PEERS]),
             "allow.auto.create.topics": False,
             "reconnect.backoff.max.ms": 1000,
-            # See docs/kafka.md.
-            "metadata.recovery.strategy": "none",
             "log_level": 0,
             "logger": SILENT,
         }

@@ -161,6 +161,7 @@ def restart(c: Context, how: str) -> None:
     require(any(topic.ends for topic in c.model.topics.values()))
     c.limit("peers", 1)
     c.change_cluster(how)
+    c.restarted = c.model.tick()
     c.http.close()
     c.await_transactions()
 
