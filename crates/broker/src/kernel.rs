@@ -10,6 +10,7 @@ pub(crate) mod fetched;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod freshness;
+pub(crate) mod holds;
 pub(crate) mod notice;
 mod placement;
 pub(crate) mod proposals;
@@ -71,13 +72,17 @@ impl Kernel {
         self.release_stalled_commits();
         self.suspect_leaders();
         self.replicas.update_freshness(&self.env);
+        let mut is_review_due = self.env.ticks.is_multiple_of(self.env.config.retention_ticks);
+        for replica in self.replicas.slots.values_mut() {
+            is_review_due |= replica.leadership.holds.tick(self.env.config.archive_hold_ticks);
+        }
         self.context().retry_parked(None);
         self.notices.push_back(PeerNotice::Tick);
-        if self.env.ticks.is_multiple_of(self.env.config.retention_ticks) {
+        if is_review_due {
             self.env.clocks.retain_members(&self.env.meta);
             self.env.clocks.observe(self.env.now);
             for shard in self.replicas.slots_led() {
-                let time = self.retention_time(shard);
+                let time = self.retention_time(shard).filter(|_| !self.env.meta.archive.is_retention_paused);
                 self.replicas.leadership_mut(shard).expect("a leader has a replica").retention_time = time;
             }
             self.notices.push_back(PeerNotice::Review);

@@ -4,6 +4,7 @@
 //! and applies commands, serves and forwards requests, and returns the writes, messages and reads to execute. The node
 //! process and the simulator drive the same code.
 
+mod archiving;
 mod files;
 mod hosted;
 mod kernel;
@@ -43,7 +44,7 @@ pub use protocol::watch::{
     LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
 };
 pub use protocol::{
-    command, compaction, coordinator, damage, frame, held, merge, recovery, request, transaction,
+    archive, command, compaction, coordinator, damage, frame, held, merge, recovery, request, transaction,
 };
 pub use publish::open_batches;
 pub use queues::holes;
@@ -92,6 +93,8 @@ pub struct Config {
     pub busy_load: u64,
     /// Time between the starts of two scrubs, in milliseconds. With 0, they run only on request.
     pub scrub_interval_ms: u64,
+    /// Ticks that a deletion or a compaction waits for the upload of its records to the archive.
+    pub archive_hold_ticks: u64,
 }
 
 impl Default for Config {
@@ -110,6 +113,7 @@ impl Default for Config {
             feature_level: feature::NEWEST,
             full_disk_publish_bytes: 8 << 20,
             load_ticks: 100,
+            archive_hold_ticks: 30,
             scrub_interval_ms: 7 * 86_400_000,
             busy_load: hcube_core::load::BUSY_LOAD,
         }
@@ -209,6 +213,8 @@ pub enum Event {
     Coordinator(CoordinatorOutput),
     /// A failed read, or the result of an [`Action::Repair`].
     Repair(damage::RepairEvent),
+    /// An output of the archiver.
+    Archive(archive::ArchiveOutput),
 }
 
 /// Why received records were not written.
@@ -272,6 +278,8 @@ pub enum Action {
     Coordinator(CoordinatorInput),
     /// Execute the job, then report its result, if it has one, as [`Event::Repair`].
     Repair(damage::RepairJob),
+    /// Pass an input to the archiver, then report its outputs as [`Event::Archive`].
+    Archive(archive::ArchiveInput),
 }
 
 /// Batches to read for a pull.

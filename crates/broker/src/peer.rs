@@ -110,6 +110,8 @@ impl Peer {
             }
             Event::ReadDone { token, result } => {
                 if let Some(result) = parts.files.retention.search_read(&mut kernel.context(), token, result)
+                    && let Some(result) =
+                        parts.archiving.captures.read_done(&mut kernel.context(), token, result)
                 {
                     parts.reads.read_done(&mut kernel.context(), token, result);
                 }
@@ -118,6 +120,7 @@ impl Peer {
             | Event::Compacted(_)
             | Event::UnderusedSegment(_)
             | Event::Received { .. } => parts.files.disk_event(&mut kernel.context(), event),
+            Event::Archive(output) => parts.archiving.output(&mut kernel.context(), output),
             Event::Coordinator(output) => parts.hosted.coordinator_output(&mut kernel.context(), output),
         }
         self.drain();
@@ -137,9 +140,14 @@ impl Peer {
     }
 
     /// When the caller must send [`Event::Deadline`], on the clock of [`Now::mono_ms`]. At that time the peer sends the
-    /// commit indexes to followers that have not received them with new entries.
+    /// commit indexes to followers that have not received them with new entries, or ends the barrier of a checkpoint.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.kernel.next_deadline_ms()
+        self.parts.archiving.captures.barrier_until_ms.or(self.kernel.next_deadline_ms())
+    }
+
+    /// Whether the barrier of a checkpoint holds back the writes and messages of Raft.
+    pub fn is_at_barrier(&self) -> bool {
+        self.parts.archiving.captures.barrier_until_ms.is_some()
     }
 
     /// Sets the addresses under which others can reach this peer. The member list follows as soon as the metadata shard
@@ -205,6 +213,10 @@ impl Peer {
     fn run_raft(&mut self) {
         loop {
             self.drain();
+            let must_run = self.parts.files.snapshots.is_installing();
+            if self.parts.archiving.captures.pauses_raft(&mut self.kernel.context(), must_run) {
+                return;
+            }
             let ready = self.kernel.replicas.shards.ready();
             if ready.is_empty() {
                 return self.parts.files.snapshots.end_installations(&mut self.kernel.context());
@@ -229,6 +241,11 @@ impl Peer {
         for committed in ready.committed {
             for entry in committed.entries {
                 self.kernel.apply(committed.shard, &entry);
+                self.parts.archiving.captures.applied(
+                    &mut self.kernel.context(),
+                    committed.shard,
+                    entry.index,
+                );
                 self.deliver_notices();
             }
         }

@@ -1,5 +1,6 @@
 //! What peers send each other, append to their logs, and pass to the threads of their node.
 
+pub mod archive;
 pub mod command;
 pub mod compaction;
 pub mod coordinator;

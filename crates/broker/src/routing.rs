@@ -264,6 +264,7 @@ impl Router {
                     | Answer::CompactedRecords { .. }
                     | Answer::Damage(_)
                     | Answer::Witness(_)
+                    | Answer::ArchiveRound(_)
                     | Answer::MetadataStatus(_)
                     | Answer::Changed(Changed::MetadataRecovered { .. }))
         );

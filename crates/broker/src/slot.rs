@@ -4,6 +4,7 @@
 //! ([`partition::Chunk`]) differ between replicas.
 
 mod aborted;
+mod archived;
 mod compaction;
 mod counts;
 mod idle_producers;

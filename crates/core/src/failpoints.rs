@@ -151,11 +151,47 @@ pub enum Failpoint {
     CommitDuringPause,
     /// A transaction commits offsets that an append in flight has replaced.
     ReplacedOffsetsCommitted,
+    /// Raft goes on during the barrier of a checkpoint.
+    NoBarrier,
+    /// A barrier counts as held although a leader has released itself.
+    OwnReleaseNotReported,
+    /// A leader does not confirm its term after the release of the barrier.
+    CaptureNotConfirmed,
+    /// A compaction removes captured records before they are uploaded.
+    CompactionDuringCapture,
+    /// A deletion removes captured records before they are uploaded.
+    PurgeDuringCapture,
+    /// The archive keeps its records, although it may have missed tombstones.
+    CopyIgnoresMarks,
+    /// The archive keeps its records after the forced recovery of their slot.
+    CopyKeptAfterLoss,
+    /// The archive keeps the records of an open transaction after its abort.
+    AbortedNotUploadedAgain,
+    /// It keeps them if the leader has cleared and forgotten that transaction.
+    ForgottenAbortIgnored,
+    /// A restore gives transactional producers only their next epoch.
+    RestoredProducerKeepsId,
+    /// A checkpoint counts as written if another one has its key.
+    ExistingCheckpointAccepted,
+    /// A checkpoint counts as the newest one because it could be created.
+    CheckpointsNotListed,
+    /// A sweep uses the floor of a checkpoint that is not in the store yet.
+    SweepBeforeConfirmation,
+    /// A sweep takes any checkpoint with the number of its floor.
+    RootsNotChecked,
+    /// A sweep deletes the objects that only a takeover refers to.
+    TakeoverIsNoRoot,
+    /// A sweep deletes objects that are newer than the floor.
+    NewerObjectsSwept,
+    /// A restore takes a checkpoint that a sweep may delete.
+    RestoreBelowFloor,
+    /// A leader drops the tombstones that a long upload still needs.
+    HorizonNotHeld,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 72] = [
+    pub const ALL: [Self; 90] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -228,6 +264,24 @@ impl Failpoint {
         Self::EarlierLoadIgnored,
         Self::PinnedSegmentsNotErased,
         Self::LateAbortForgotten,
+        Self::NoBarrier,
+        Self::OwnReleaseNotReported,
+        Self::CaptureNotConfirmed,
+        Self::CompactionDuringCapture,
+        Self::PurgeDuringCapture,
+        Self::CopyIgnoresMarks,
+        Self::CopyKeptAfterLoss,
+        Self::AbortedNotUploadedAgain,
+        Self::ForgottenAbortIgnored,
+        Self::RestoredProducerKeepsId,
+        Self::ExistingCheckpointAccepted,
+        Self::CheckpointsNotListed,
+        Self::SweepBeforeConfirmation,
+        Self::RootsNotChecked,
+        Self::TakeoverIsNoRoot,
+        Self::NewerObjectsSwept,
+        Self::RestoreBelowFloor,
+        Self::HorizonNotHeld,
     ];
 }
 

@@ -69,6 +69,8 @@ pub const REPAIR: u32 = 4;
 pub const RETRY_TIMES: u32 = 4;
 /// Requests and responses between peers, and snapshots of the metadata, have tagged sections.
 pub const SECTIONS: u32 = 4;
+/// The metadata has an [`ArchiveState`](crate::archive::ArchiveState), and peers write checkpoints to object storage.
+pub const ARCHIVE: u32 = 4;
 
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;

@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 pub mod access;
+pub mod archive;
 pub mod codec;
 pub mod conf;
 pub mod consumer_group;

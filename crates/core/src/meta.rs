@@ -3,6 +3,7 @@
 //! Every peer has a copy. It starts from the [`genesis`] state and applies the log of the metadata shard.
 
 mod annotations;
+mod archived;
 mod balancing;
 pub mod change;
 pub mod command;
@@ -20,6 +21,7 @@ use crate::access::{
     Access, AccessAction, AccessRefusal, Accounts, Authorizer, OwnedTopics, Permit, Principal, Resource,
     TargetTopic,
 };
+use crate::archive::ArchiveState;
 use crate::consumer_group::ConsumerGroup;
 use crate::cube::Cube;
 use crate::feature;
@@ -160,6 +162,8 @@ pub struct Meta {
     pub access: Arc<Access>,
     /// Users, ACLs, observers and renewed tokens.
     pub accounts: Arc<Accounts>,
+    /// The archive in object storage.
+    pub archive: Arc<ArchiveState>,
     topics: TopicMap<Name>,
     by_id: TopicMap<TopicId>,
     /// Topics without annotations are omitted.
@@ -277,6 +281,7 @@ pub fn genesis(
         placement,
         access: Arc::default(),
         accounts: Arc::default(),
+        archive: Arc::default(),
         topics: TopicMap::new_sync(),
         by_id: TopicMap::new_sync(),
         annotations: SnapshotMap::new_sync(),

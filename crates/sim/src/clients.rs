@@ -10,6 +10,7 @@ pub(crate) mod keyed;
 mod lifecycle;
 mod pipelined;
 mod publisher;
+pub(crate) mod random_changes;
 mod subscriber;
 pub(crate) mod transactional;
 pub(crate) mod watcher;

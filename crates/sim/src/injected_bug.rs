@@ -112,6 +112,34 @@ impl InjectedBug {
         self.failpoint() == Some(Failpoint::EarlierLoadIgnored)
     }
 
+    /// Whether the bug only shows with an archive.
+    pub fn needs_archive(self) -> bool {
+        use Failpoint as F;
+        matches!(
+            self.failpoint(),
+            Some(
+                F::NoBarrier
+                    | F::OwnReleaseNotReported
+                    | F::CaptureNotConfirmed
+                    | F::CompactionDuringCapture
+                    | F::PurgeDuringCapture
+                    | F::CopyIgnoresMarks
+                    | F::CopyKeptAfterLoss
+                    | F::AbortedNotUploadedAgain
+                    | F::ForgottenAbortIgnored
+                    | F::RestoredProducerKeepsId
+                    | F::ExistingCheckpointAccepted
+                    | F::CheckpointsNotListed
+                    | F::SweepBeforeConfirmation
+                    | F::RootsNotChecked
+                    | F::TakeoverIsNoRoot
+                    | F::NewerObjectsSwept
+                    | F::RestoreBelowFloor
+                    | F::HorizonNotHeld
+            )
+        )
+    }
+
     /// All bugs.
     pub fn all() -> Vec<Self> {
         let simulated = [

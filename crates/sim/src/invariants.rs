@@ -7,6 +7,7 @@ mod committed;
 mod committed_reads;
 mod configurations;
 pub(crate) mod erased;
+pub(crate) mod history;
 mod leaders;
 pub(crate) mod ledger;
 mod members;
@@ -14,6 +15,7 @@ mod metadata;
 mod offsets;
 mod placement;
 mod replicas;
+pub(crate) mod restored;
 mod starts;
 pub(crate) mod states;
 pub(crate) mod tables;
@@ -52,6 +54,10 @@ pub(crate) struct Invariants {
     pub configurations: configurations::Configurations,
     pub committed: committed::CommittedEntries,
     pub placement: placement::Placements,
+    /// Only in runs with an archive.
+    pub history: Option<history::LogHistory>,
+    /// Set after a forced recovery, and in a copy of a cluster. Their logs contradict the observations.
+    pub is_suspended: bool,
     votes: votes::Votes,
     replicas: replicas::SeenReplicas,
     pub members: members::MemberIds,
@@ -73,6 +79,8 @@ impl Invariants {
             configurations: configurations::Configurations::default(),
             committed: committed::CommittedEntries::default(),
             placement,
+            history: None,
+            is_suspended: false,
             votes: votes::Votes::default(),
             replicas: replicas::SeenReplicas::default(),
             members,
@@ -83,6 +91,9 @@ impl Invariants {
 
     /// A process was started from the data on its disk.
     pub fn on_start(&mut self, at: usize, machine: &Machine, recovery: &Recovery) {
+        if self.is_suspended {
+            return;
+        }
         starts::on_start(machine, recovery);
         self.committed.on_start(at, machine, recovery);
         self.replicas.on_start(at, recovery);
@@ -109,17 +120,24 @@ impl Invariants {
 
     /// A peer requests a write.
     pub fn on_write(&mut self, at: usize, machine: &Machine, write: &Write) {
-        let Some(peer) = machine.peer() else { return };
+        let Some(peer) = machine.peer().filter(|_| !self.is_suspended) else { return };
         for op in &write.ops {
             self.placement.on_write(machine, peer, op);
             self.replicas.on_write(at, op);
             self.committed.on_write(at, op);
+            self.history.iter_mut().for_each(|history| history.on_write(op));
         }
+    }
+
+    /// The peer of a machine, unless a barrier holds back some of its actions.
+    fn settled<'m>(&self, machine: &'m Machine) -> Option<&'m hcube_broker::Peer> {
+        machine.peer().filter(|peer| !peer.is_at_barrier() && !self.is_suspended)
     }
 
     /// The actions of a peer have been started.
     pub fn on_actions_done(&mut self, at: usize, machine: &Machine) {
-        let Some(peer) = machine.peer() else { return };
+        let Some(peer) = self.settled(machine) else { return };
+        self.history.iter_mut().for_each(|history| history.on_commits(peer));
         for (shard, commit) in peer.commit_indexes() {
             self.committed.on_commit(at, shard, commit);
         }
@@ -127,6 +145,9 @@ impl Invariants {
 
     /// A peer sends a message.
     pub fn on_send(&mut self, machine: &Machine, envelope: &Envelope) {
+        if self.is_suspended {
+            return;
+        }
         self.replicas.on_send(machine, envelope);
         self.votes.on_send(machine, envelope);
     }
@@ -138,7 +159,7 @@ impl Invariants {
 
     /// Checks a peer between events. A thorough check compares complete states.
     pub fn check(&mut self, at: usize, machine: &Machine, thorough: bool) {
-        let Some(peer) = machine.peer() else { return };
+        let Some(peer) = self.settled(machine) else { return };
         self.leaders.check(machine, peer);
         self.placement.check(machine, peer);
         if thorough {

@@ -21,10 +21,13 @@ mod network;
 mod report;
 mod scenario;
 mod simulation;
+mod store;
 mod streams;
 
 pub use balancing::run_balanced;
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
-pub use report::{CompactionReport, RunReport, TransactionReport};
-pub use scenario::{Scenario, run, run_compacted, run_damaged, run_transactional, run_with_ill_peer};
+pub use report::{ArchiveRunReport, CompactionReport, RunReport, TransactionReport};
+pub use scenario::{
+    Scenario, run, run_archived, run_compacted, run_damaged, run_transactional, run_with_ill_peer,
+};

@@ -6,14 +6,16 @@ mod join;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
+use hcube_archive::Archiver;
 use hcube_broker::address_book::AddressBook;
+use hcube_broker::archive::{ArchiveInput, ArchiveOutput};
 use hcube_broker::coordinator::CoordinatorInput;
 use hcube_broker::{Now, Peer, start};
 use hcube_consensus::Write;
 use hcube_coordinator::Coordinator;
 use hcube_core::feature;
-use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId};
-use hcube_core::meta::{MemberAddresses, Meta};
+use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, Vertex};
+use hcube_core::meta::{Founder, MemberAddresses, Meta};
 use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
 use hcube_log::{HardState, Log, LogPosition, Op, OpenError, Recovery, WriteError};
@@ -27,6 +29,10 @@ pub(crate) struct Process {
     pub coordinator: Coordinator,
     /// Inputs that the coordinator has not handled yet.
     pub coordinator_inputs: Vec<CoordinatorInput>,
+    pub archiver: Archiver,
+    /// What the archiver and the peer have sent each other, and not handled yet.
+    pub archiver_inputs: Vec<ArchiveInput>,
+    pub archiver_outputs: Vec<ArchiveOutput>,
     pub log: Log<FaultyDisk>,
     pub storage: Storage<FaultyDisk>,
     /// Writes that wait for the disk.
@@ -59,6 +65,17 @@ pub(crate) struct Process {
 const KEY_MAP_BYTES: usize = 16 * 24;
 /// A feature level that only a later version supports. Seeds that begin at [`feature::OLDEST`] upgrade to it.
 pub(crate) const NEW_LEVEL: u32 = feature::NEWEST + 1;
+
+/// Small and short, so that indexes, repacking and second copies happen all the time.
+pub(crate) const ARCHIVE_CONFIG: hcube_archive::Config = hcube_archive::Config {
+    feature_level: NEW_LEVEL,
+    object_bytes: 6 << 10,
+    extent_bytes: 3 << 10,
+    changes_max: 24,
+    repack_ms: 5_000,
+    erase_ms: 12_000,
+    upload_ms_min: 0,
+};
 
 /// One end of a link.
 #[derive(Debug, Clone, Copy)]
@@ -155,10 +172,15 @@ impl Machine {
 
     /// Writes the initial state of a founding member to the disk.
     pub fn write_genesis(&mut self, node: NodeId, meta: &Meta, config: &hcube_log::Config) {
+        self.found(node, meta, config, &start::genesis_ops(meta, node));
+    }
+
+    /// Makes the disk that of a founder whose log begins with `ops`.
+    pub fn found(&mut self, node: NodeId, meta: &Meta, config: &hcube_log::Config, ops: &[Op]) {
         let unbound = DiskIdentity { incarnation: self.incarnation, member: None };
         unbound.store(&self.disk).expect("an empty disk takes an identity");
         let (mut log, _) = Log::open(self.disk.clone(), config.clone()).expect("an empty disk opens");
-        log.write(&start::genesis_ops(meta, node)).expect("an empty disk has space");
+        log.write(ops).expect("an empty disk has space");
         log.mark_idle().expect("an empty disk syncs");
         self.bind(meta.cluster, node);
     }
@@ -273,6 +295,9 @@ impl Machine {
                 ..Default::default()
             }),
             coordinator_inputs: Vec::new(),
+            archiver: Archiver::new(ARCHIVE_CONFIG, node, seed),
+            archiver_inputs: Vec::new(),
+            archiver_outputs: Vec::new(),
             log,
             storage,
             queue: VecDeque::new(),
@@ -310,6 +335,19 @@ impl Machine {
         self.end();
         self.disk.crash(seed);
     }
+}
+
+/// Machines are numbered by their vertices.
+pub(crate) fn founders(peers: u16, zones: u64) -> Vec<Founder> {
+    (0..peers)
+        .map(|vertex| Founder {
+            incarnation: Incarnation(u128::from(vertex) + 1),
+            vertex: Vertex(vertex),
+            zone: if zones > 1 { format!("zone-{}", u64::from(vertex) % zones) } else { String::new() },
+            peer_address: address("peer", Incarnation(u128::from(vertex) + 1), 1),
+            client_address: address("client", Incarnation(u128::from(vertex) + 1), 1),
+        })
+        .collect()
 }
 
 /// The address of a machine. It contains the disk, so that the invariants can check whose address it is.

@@ -92,3 +92,22 @@ pub struct TransactionReport {
     /// Faults and storage events.
     pub events: EventCounters,
 }
+
+/// Statistics of a run with an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ArchiveRunReport {
+    /// Hash of all events. Equal for runs with the same seed.
+    pub trace: u64,
+    /// Complete checkpoints. Each was restored.
+    pub restored: u64,
+    /// All others.
+    pub incomplete: u64,
+    /// Hypercubes that have continued the archive of another one.
+    pub takeovers: u64,
+    /// Objects that were deleted.
+    pub deleted: u64,
+    /// Operations that took effect after they had failed.
+    pub late: u64,
+    /// Reads with a wrong bit.
+    pub flipped: u64,
+}

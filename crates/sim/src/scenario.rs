@@ -1,6 +1,7 @@
 //! A run: load with random faults, then recovery without faults, then a check of all acknowledged records.
 
 mod absence;
+mod archived;
 mod compacted;
 mod damaged;
 mod ill_peer;
@@ -11,8 +12,8 @@ use bytes::Bytes;
 use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_broker::{Config, MergePolicy};
 use hcube_core::feature;
-use hcube_core::ids::{ClusterId, Incarnation, Vertex};
-use hcube_core::meta::{Founder, Meta, genesis};
+use hcube_core::ids::ClusterId;
+use hcube_core::meta::{Meta, genesis};
 use hcube_core::topic::kafka_groups_topic;
 
 use crate::admin::Administrator;
@@ -22,11 +23,12 @@ use crate::faults;
 use crate::injected_bug::InjectedBug;
 use crate::invariants::check;
 use crate::invariants::states::SLOT_STATE_BYTES_MAX;
-use crate::machine::{NEW_LEVEL, address};
+use crate::machine::{NEW_LEVEL, founders};
 use crate::report::RunReport;
 use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
+pub use archived::run_archived;
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;
@@ -85,16 +87,7 @@ struct Run {
 
 /// Initial metadata. Machines are numbered by their vertices.
 pub(crate) fn initial_meta(peers: u16, slots: u16, replication: u8, zones: u64) -> Meta {
-    let founders = (0..peers)
-        .map(|vertex| Founder {
-            incarnation: Incarnation(u128::from(vertex) + 1),
-            vertex: Vertex(vertex),
-            zone: if zones > 1 { format!("zone-{}", u64::from(vertex) % zones) } else { String::new() },
-            peer_address: address("peer", Incarnation(u128::from(vertex) + 1), 1),
-            client_address: address("client", Incarnation(u128::from(vertex) + 1), 1),
-        })
-        .collect();
-    genesis(ClusterId(1), founders, slots, replication).expect("valid arguments")
+    genesis(ClusterId(1), founders(peers, zones), slots, replication).expect("valid arguments")
 }
 
 /// The cluster of a scenario, with a shape that its seed chooses.

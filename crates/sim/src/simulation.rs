@@ -2,6 +2,7 @@
 
 mod actions;
 mod addresses;
+mod archive;
 mod disk;
 mod links;
 mod oracle;
@@ -23,6 +24,8 @@ use crate::machine::{Machine, NEW_LEVEL, StartResult};
 use crate::network::SimNetwork;
 use crate::streams::{RngStreams, once_in};
 
+use crate::store::StoreLink;
+use archive::ArchiveEvent;
 use disk::Job;
 
 /// Tick interval of a peer in microseconds of its own clock.
@@ -54,6 +57,7 @@ pub(crate) enum ScheduledEvent {
     Coordinate,
     /// Its outputs arrive at the peer, in their order.
     Coordinated(Vec<CoordinatorOutput>),
+    Archive(ArchiveEvent),
     /// The process is started again.
     Start,
 }
@@ -102,6 +106,9 @@ pub(crate) struct Simulation {
     pub hung_disk: Option<usize>,
     /// Whether all copies of some records were damaged on purpose.
     pub expects_loss: bool,
+    pub store: StoreLink,
+    /// The machine whose Raft messages are lost, while its requests and responses arrive.
+    pub muted: Option<usize>,
     /// The responses to watches.
     pub watched: Vec<(RequestId, Vec<LocalRecords>)>,
     /// How often each machine sent each batch to each node.
@@ -110,9 +117,10 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    pub fn new(setup: SimulationConfig, mut streams: RngStreams) -> Self {
+    /// A cluster without machines.
+    fn empty(setup: SimulationConfig, mut streams: RngStreams) -> Self {
         let SimulationConfig { meta, config, log_config, edges_only, wrong_clock, bug } = setup;
-        let mut sim = Self {
+        Self {
             time_us: 0,
             machines: Vec::new(),
             network: SimNetwork::new(streams.network.split()),
@@ -129,24 +137,50 @@ impl Simulation {
             trace: 0,
             next_request: 0,
             next_incarnation: 0,
-            genesis: meta.clone(),
+            genesis: meta,
             no_losses_before_us: 0,
             ever_linked: BTreeSet::new(),
             replies: BTreeMap::new(),
             keeps_pinned_segments: false,
             hung_disk: None,
             expects_loss: false,
+            store: StoreLink::default(),
+            muted: None,
             watched: Vec::new(),
             #[cfg(test)]
             sent_batches: BTreeMap::new(),
+        }
+    }
+
+    /// Another cluster without machines, with the same time, settings and store.
+    pub fn beside(&mut self, meta: Meta) -> Self {
+        let setup = SimulationConfig {
+            meta,
+            config: self.config.clone(),
+            log_config: self.log_config.clone(),
+            edges_only: false,
+            wrong_clock: None,
+            bug: self.bug,
         };
+        let store = StoreLink { store: self.store.store.clone(), ..StoreLink::default() };
+        Self {
+            time_us: self.time_us,
+            trace: self.trace,
+            store,
+            ..Self::empty(setup, RngStreams::new(self.streams.archive.next_u64()))
+        }
+    }
+
+    pub fn new(setup: SimulationConfig, streams: RngStreams) -> Self {
+        let meta = setup.meta.clone();
+        let mut sim = Self::empty(setup, streams);
         for member in meta.members.values() {
             let at = sim.add_machine();
             assert_eq!(sim.machines[at].incarnation, member.incarnation, "founders are numbered from 1");
             sim.machines[at].feature_level = meta.feature_level;
             sim.machines[at].write_genesis(member.node, &meta, &sim.log_config);
         }
-        if let Some(at) = wrong_clock.filter(|_| once_in(&mut sim.streams.faults, 2)) {
+        if let Some(at) = sim.wrong_clock.filter(|_| once_in(&mut sim.streams.faults, 2)) {
             sim.set_random_clock(at);
         }
         for at in 0..sim.machines.len() {
@@ -189,7 +223,7 @@ impl Simulation {
         self.newest_meta().feature_level > self.genesis.feature_level
     }
 
-    fn now(&self, at: usize) -> Now {
+    pub fn now(&self, at: usize) -> Now {
         let machine = &self.machines[at];
         let mono_ms = self.time_us * machine.clock_speed / 1_000_000;
         Now { mono_ms, wall_ms: (EPOCH_MS + mono_ms).saturating_add_signed(machine.clock_offset_ms) }
@@ -337,6 +371,8 @@ impl Simulation {
         let text = match event {
             ScheduledEvent::Deliver { from, bytes } => format!("{from} {:x}", crc32c::crc32c(bytes)),
             ScheduledEvent::Invitation(bytes) => format!("{:x}", crc32c::crc32c(bytes)),
+            ScheduledEvent::Archive(ArchiveEvent::Execute(request)) => request.id.to_string(),
+            ScheduledEvent::Archive(ArchiveEvent::Answer(id, result)) => format!("{id} {}", result.is_ok()),
             other => format!("{other:?}"),
         };
         let line = format!("{} {at} {text}", self.time_us);
@@ -354,6 +390,7 @@ impl Simulation {
             ScheduledEvent::CheckFullDisk => self.check_full_disk(at),
             ScheduledEvent::Storage(job) => self.run_job(at, job),
             ScheduledEvent::Event(event) => self.handle_event(at, event),
+            ScheduledEvent::Archive(event) => self.archive_event(at, event),
             ScheduledEvent::Coordinate => self.run_coordinator(at),
             ScheduledEvent::Coordinated(outputs) => {
                 outputs.into_iter().for_each(|output| self.handle_event(at, Event::Coordinator(output)));
@@ -397,6 +434,8 @@ impl Simulation {
     /// Ends all faults of network, disks and clocks.
     pub fn heal(&mut self) {
         self.network.heal();
+        self.store.faults = Default::default();
+        self.muted = None;
         self.hung_disk = None;
         for at in 0..self.machines.len() {
             self.machines[at].paused = false;

@@ -15,6 +15,8 @@ pub(crate) struct RngStreams {
     pub shape: Rng,
     /// For the consumers of Kafka's groups.
     pub groups: Rng,
+    /// For archivers and their store.
+    pub archive: Rng,
 }
 
 impl RngStreams {
@@ -29,6 +31,7 @@ impl RngStreams {
             machines: root.split(),
             shape: root.split(),
             groups: root.split(),
+            archive: root.split(),
         }
     }
 }

@@ -41,6 +41,8 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
             hcube_sim::run_with_ill_peer(&scenario)
         } else if scenario_of.needs_damage() {
             hcube_sim::run_damaged(&scenario)
+        } else if scenario_of.needs_archive() {
+            hcube_sim::run_archived(&scenario).trace
         } else if scenario_of.needs_load() {
             hcube_sim::run_balanced(&scenario)
         } else if scenario_of.needs_compaction() {

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hcube_sim::{
-    CompactionReport, FaultKind, RunReport, Scenario, TransactionReport, run, run_compacted,
-    run_transactional,
+    ArchiveRunReport, CompactionReport, FaultKind, RunReport, Scenario, TransactionReport, run, run_archived,
+    run_compacted, run_transactional,
 };
 
 /// Default number of seeds. `HCUBE_SIM_SEEDS` overrides it.
@@ -201,6 +201,21 @@ fn transactions_are_atomic_under_all_faults() {
 }
 
 #[test]
+fn archives_restore_one_instant_under_all_faults() {
+    let reports = run_all(seeds().div_ceil(4).max(7), run_archived);
+    let sum = |of: fn(&ArchiveRunReport) -> u64| reports.iter().map(of).sum::<u64>();
+    let counts = [
+        ("restored checkpoints", sum(|r| r.restored)),
+        ("incomplete checkpoints", sum(|r| r.incomplete)),
+        ("takeovers", sum(|r| r.takeovers)),
+        ("deleted objects", sum(|r| r.deleted)),
+        ("late creates and deletes", sum(|r| r.late)),
+        ("flipped bits", sum(|r| r.flipped)),
+    ];
+    assert_all_happened("archive", reports.len(), &counts);
+}
+
+#[test]
 fn ill_peers_are_taken_out_of_the_way() {
     let delays = run_all(seeds().div_ceil(10), hcube_sim::run_with_ill_peer);
     println!("ill peers: {} seeds", delays.len());
@@ -217,6 +232,7 @@ fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);
         assert_eq!(run(&scenario), run(&scenario));
+        assert_eq!(run_archived(&scenario), run_archived(&scenario));
         assert_eq!(run_compacted(&scenario), run_compacted(&scenario));
         assert_eq!(run_transactional(&scenario), run_transactional(&scenario));
     }

@@ -345,6 +345,7 @@ pub(crate) fn decide_compactions(cx: &mut Context<'_>, shard: ShardId) {
             .may_have_holes(partition.0)
             .then(|| CompactionRules::of(cx.env.meta.annotations(partition.0)));
         let before = state.compaction().decision;
+        let holds_horizon = holds_horizon || replica.leadership.holds.growing.contains(&partition);
         let by_key = rules.flatten().zip(time);
         let mut decision =
             by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));

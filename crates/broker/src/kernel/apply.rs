@@ -184,6 +184,7 @@ impl Kernel {
                 CallState::Parked
                 | CallState::Commit
                 | CallState::Disk
+                | CallState::Archiver
                 | CallState::Record
                 | CallState::Forwarded(_)
                 | CallState::Coalesced => {}

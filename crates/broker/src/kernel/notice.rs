@@ -12,7 +12,8 @@ use crate::transaction::TransactionAnswer;
 #[derive(Debug)]
 pub(crate) enum PeerNotice {
     Tick,
-    /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions.
+    /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions. Also follows the end of a hold
+    /// that has delayed such work.
     Review,
     /// The link to this node is open, but no longer carries frames in both directions.
     Silent(NodeId),

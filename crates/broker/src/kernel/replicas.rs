@@ -16,6 +16,7 @@ use self::unreadable::UnreadableRuns;
 use super::calls::call::CallId;
 use super::environment::Environment;
 use super::freshness::Freshness;
+use super::holds::RecordHolds;
 use super::proposals::Proposals;
 use crate::command::{PartitionId, SlotCommand};
 use crate::merge::FileUsage;
@@ -48,6 +49,7 @@ pub(crate) struct Leadership {
     pub proposals: Proposals,
     /// Confirmed reads that wait for an index to be applied.
     pub confirmed_reads: Vec<(u64, CallId)>,
+    pub holds: RecordHolds,
 }
 
 impl Leadership {
@@ -200,6 +202,13 @@ impl Replicas {
         command: &SlotCommand,
         batch: Option<&Batch>,
     ) -> Result<Proposed, ProposeError> {
+        if self
+            .slots
+            .get_mut(&shard)
+            .is_some_and(|replica| replica.leadership.holds.delays(&replica.slot, command))
+        {
+            return Err(ProposeError::Dropped);
+        }
         let proposed = self.shards.propose(shard, command.encode())?;
         if let Some(replica) = self.slots.get_mut(&shard) {
             replica.leadership.proposals.proposed(&replica.slot, proposed.index, command, batch);

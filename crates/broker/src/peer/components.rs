@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hcube_core::ids::ShardId;
 use hcube_core::topic::kafka_groups_topic;
 
+use crate::archiving::Archiving;
 use crate::files::Files;
 use crate::hosted::Hosted;
 use crate::kernel::Kernel;
@@ -29,6 +30,7 @@ pub(crate) struct Components {
     pub files: Files,
     pub repair: Repair,
     pub hosted: Hosted,
+    pub archiving: Archiving,
     pub membership: OwnMembership,
     pub load: LoadMeter,
     pub monitor: Monitor,
@@ -65,6 +67,7 @@ impl Components {
             repair: Repair::new(&kernel.replicas),
             files: Files::new(kernel.replicas.slots.keys().copied()),
             hosted: Hosted::new(kafka_groups_topic()),
+            archiving: Archiving::default(),
             membership: OwnMembership::default(),
             load: LoadMeter::new(kernel.env.now),
             monitor: Monitor::default(),
@@ -92,6 +95,7 @@ impl Components {
         }
         self.router.notice(cx, notice);
         self.hosted.notice(cx, notice);
+        self.archiving.notice(cx, notice);
         self.reads.notice(cx, notice);
         self.membership.notice(cx, notice);
         self.load.notice(cx, notice);

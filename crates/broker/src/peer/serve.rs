@@ -51,6 +51,9 @@ impl Components {
         let call = &cx.calls[id];
         let result = match &call.request {
             Request::FetchRecords { .. } => return fetch_records(cx, id, shard),
+            Request::ArchiveRound { node, .. } if *node == cx.env.node => {
+                return self.archiving.serve(cx, id);
+            }
             Request::Repair { node, .. } | Request::WitnessLog { node, .. } if *node == cx.env.node => {
                 return self.repair.serve(cx, id);
             }
@@ -156,7 +159,8 @@ impl Components {
             Request::UnregisterPublisher { name } => {
                 LeaderStep::Propose(SlotCommand::UnregisterPublisher { name: name.clone() })
             }
-            Request::FindTopic { .. }
+            Request::Archive(_)
+            | Request::FindTopic { .. }
             | Request::Describe { .. }
             | Request::DescribeGroup { .. }
             | Request::OpenRuns { .. }
@@ -177,6 +181,7 @@ impl Components {
             | Request::DeleteGroup { .. }
             | Request::Change(_)
             | Request::ChangeAccess(_)
+            | Request::ChangeArchive(_)
             | Request::ChangeAccounts(_) => metadata_step(cx, &call.request)?,
             Request::FetchRecords { .. }
             | Request::NodeStatus { .. }
@@ -189,6 +194,7 @@ impl Components {
             | Request::NodeLoad { .. }
             | Request::Repair { .. }
             | Request::WitnessLog { .. }
+            | Request::ArchiveRound { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }))
     }
@@ -202,6 +208,7 @@ impl Components {
                     return cx.calls.retry(id);
                 }
                 Request::Coordinate { .. } => return self.hosted.coordinate(cx, id),
+                Request::Archive(_) | Request::ArchiveRound { .. } => return self.archiving.serve(cx, id),
                 &Request::ResumeCommits { pause, .. } => {
                     Ok(self.leader(shard).coordination.resume_commits(cx, shard, pause))
                 }

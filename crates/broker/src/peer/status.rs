@@ -189,6 +189,11 @@ impl Peer {
             .filter_map(|shard| Some((shard, self.kernel.replicas.shards.indexes(shard)?.commit)))
     }
 
+    /// The log indexes of the local replica of a shard.
+    pub fn indexes(&self, shard: ShardId) -> Option<Indexes> {
+        self.kernel.replicas.shards.indexes(shard)
+    }
+
     /// The local replica of a shard.
     pub fn replica(&self, shard: ShardId) -> Option<ReplicaId> {
         self.kernel.replicas.shards.replica(shard)

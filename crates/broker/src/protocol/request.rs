@@ -4,6 +4,7 @@
 //! [`Request::shard`]. Peers encode both enums with postcard, so new variants go to the end.
 
 pub mod answer;
+pub(crate) mod archiving;
 mod error;
 mod groups;
 mod properties;
@@ -15,6 +16,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hcube_core::access::{AccessChange, AccountChange};
+use hcube_core::archive::ArchiveChange;
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::load::LoadReport;
@@ -23,6 +25,7 @@ use hcube_core::record::Batch;
 use hcube_core::topic::{Name, Retention};
 use serde::{Deserialize, Serialize};
 
+use self::archiving::{ArchiveCommand, ArchiveOutcome, RoundAnswer, RoundStep};
 use crate::command::{PartitionId, PreviousRegistration};
 use crate::damage::{DamageReport, LogWitness, RepairOrder};
 use crate::recovery::MetadataStatus;
@@ -277,6 +280,11 @@ requests! {
     WitnessLog { node: NodeId, shard: ShardId, epoch: u64, from: u64 } -> Box<LogWitness>,
     /// Changes users, ACLs, observers or the secrets of a token.
     ChangeAccounts(Box<AccountChange>) -> answer::Access,
+    Archive(ArchiveCommand) -> ArchiveOutcome,
+    /// From an archiver. A stale change fails with [`Error::Conflict`].
+    ChangeArchive(Box<ArchiveChange>) -> Changed,
+    /// From an archiver.
+    ArchiveRound { node: NodeId, step: RoundStep } -> RoundAnswer,
 }
 
 impl Ask for Request {

@@ -9,7 +9,7 @@ use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
 use crate::request::{Answer, Error, Request, StoredBatch};
 use crate::slot::CompactionMarks;
-use crate::{Action, BatchSource, ReadError, ReadPlan, ReadToken};
+use crate::{Action, ReadError, ReadToken};
 
 /// Serves records to another replica that catches up.
 pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
@@ -52,31 +52,12 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         let marks = state.compaction().marks;
         Box::new(CompactionMarks { cleared: marks.cleared.max(state.log_start()), ..marks })
     });
-    let Some(mut sources) = cx.replicas.sources(shard, partition, from..end, max_bytes, end - from) else {
+    let Some(plan) = cx.replicas.copy_plan(shard, partition, from..end, max_bytes) else {
         return cx.finish(id, Err(absent));
     };
-    for source in &mut sources {
-        if let BatchSource::File { end: file_end, .. } = source {
-            // A hole may reach further.
-            *file_end = end.min(*file_end);
-        }
-    }
     cx.calls[id].marks = marks;
     cx.replicas.slots.entry(shard).and_modify(|replica| replica.records_sent_tick = Some(cx.env.ticks));
     cx.calls.set_state(id, CallState::Disk);
-    // A replica stores complete batches.
-    let (log_start, timestamp_ms, max_records) = (0, 0, end - from);
-    let plan = ReadPlan {
-        partition,
-        from,
-        log_start,
-        timestamp_ms,
-        max_bytes,
-        max_records,
-        keeps_holes: true,
-        filter: crate::ReadFilter::default(),
-        sources,
-    };
     cx.actions.push(Action::Read { token: ReadToken(id), plan });
 }
 

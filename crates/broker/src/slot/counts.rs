@@ -193,7 +193,7 @@ impl PartitionState {
         self.open_records().map(|one| one.end).fold(self.settled_end(), u64::max)
     }
 
-    pub(crate) fn open_records(&self) -> impl Iterator<Item = TransactionRecords> {
+    pub fn open_records(&self) -> impl Iterator<Item = TransactionRecords> {
         self.open_transactions().iter().filter_map(|open| open.records)
     }
 

@@ -5,6 +5,7 @@
 //! - Below `horizon`, tombstones are removed too. It is less than `below`, so the last record of a partition always stays.
 //! - Below `clear_below`, the records of aborted transactions are removed. That also happens in topics without compaction by key.
 
+use hcube_core::failpoints::{self, Failpoint};
 use serde::{Deserialize, Serialize};
 
 pub use crate::command::CompactionDecision;
@@ -29,6 +30,17 @@ pub struct CompactionState {
 }
 
 impl CompactionDecision {
+    /// Whether it may remove a record from an offset on that an earlier decision has left.
+    pub fn removes_more(self, earlier: Self, from: u64) -> bool {
+        let ends = [
+            (self.below, earlier.below),
+            (self.horizon, earlier.horizon),
+            (self.clear_below, earlier.clear_below),
+        ];
+        ends.into_iter().any(|(end, earlier)| end > earlier.max(from))
+            && !failpoints::is_enabled(Failpoint::CompactionDuringCapture)
+    }
+
     /// Applies a later decision. Nothing that was decided is taken back.
     pub(super) fn advance(&mut self, later: Self, next_offset: u64) {
         let below = self.below.max(later.below.min(next_offset));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::rng::Rng;
 use serde::{Deserialize, Serialize};
 
 use crate::transaction::{
@@ -243,6 +244,20 @@ impl TransactionalIds {
         self.get(id).ok_or(TransactionError::UnknownId)?.check_producer(*producer)?;
         let open = transaction.filter(|one| one.commits.is_none() && one.participants.contains(participant));
         open.map(|open| TransactionAnswer::Serial(open.serial)).ok_or(TransactionError::InvalidState)
+    }
+
+    /// Aborts the open transactions of a restored state, and fences all producers. Those may have any later epoch already.
+    pub(super) fn replace_producers(&mut self, rng: &mut Rng) {
+        for state in self.0.values_mut() {
+            state.decide(false);
+            let producer = ProducerEpoch::first(rng.next_u64());
+            if failpoints::is_enabled(Failpoint::RestoredProducerKeepsId) {
+                state.fence(producer);
+            } else {
+                state.current = Instance { producer, committed: None };
+            }
+            state.previous = None;
+        }
     }
 
     pub(super) fn forget_idle(&mut self, tenant: Option<&str>, before_ms: u64) {

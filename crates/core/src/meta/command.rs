@@ -5,11 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::annotations::{Annotations, encoded_bytes, read_annotations, write_annotations};
+use super::archived::{read_postcard, write_postcard};
 use super::change::{Change, ChangeError, Changed};
 use super::{Meta, StoredSettings, Topic, TopicUpdate};
 use crate::access::{
     AccessChange, AccessTooLarge, AccountChange, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner,
 };
+use crate::archive::ArchiveChange;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_group::{ConsumerGroup, GroupSettings};
 use crate::ids::{ConsumerGroupId, TopicId};
@@ -77,6 +79,8 @@ pub enum MetaCommand {
     UpdateTopic(TopicUpdate),
     /// Tag 10. Needs [`feature::ACCOUNTS`](crate::feature::ACCOUNTS).
     Accounts(AccountChange),
+    /// Tag 11. Needs [`feature::ARCHIVE`](crate::feature::ARCHIVE).
+    Archive(ArchiveChange),
 }
 
 /// Effect of a successful [`MetaCommand`].
@@ -155,6 +159,10 @@ impl Meta {
             }
             MetaCommand::UpdateTopic(update) => self.update_topic(update).map(Effect::Topic),
             MetaCommand::Change(change) => Ok(Effect::Changed(self.change(change)?)),
+            MetaCommand::Archive(change) => {
+                let is_applied = Arc::make_mut(&mut self.archive).apply(change);
+                is_applied.then_some(Effect::Changed(Changed::Done)).ok_or(CommandError::Conflict)
+            }
             MetaCommand::Access(change) => self.apply(MetaCommand::Accounts(change.into())),
             MetaCommand::Accounts(change) => {
                 Ok(Effect::Access { version: self.accounts.apply(&mut self.access, change)? })
@@ -391,6 +399,10 @@ impl MetaCommand {
                 out.u8(10);
                 change.write(&mut out);
             }
+            Self::Archive(change) => {
+                out.u8(11);
+                write_postcard(&mut out, change);
+            }
         }
         out.into()
     }
@@ -430,6 +442,7 @@ impl MetaCommand {
             },
             9 => Self::UpdateTopic(TopicUpdate::read(&mut reader)?),
             10 => Self::Accounts(AccountChange::read(&mut reader)?),
+            11 => Self::Archive(read_postcard(&mut reader)?),
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };
         reader.finish()?;

@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::archived::{read_postcard, write_postcard};
 use super::command::{read_topic, write_topic};
 use super::{BalancingState, Loss, Member, Meta, Placement, Replica, SnapshotMap, TopicMap};
 use crate::access::{Access, Accounts};
+use crate::archive::ArchiveState;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::feature;
@@ -46,6 +48,11 @@ const SECTIONS: &[Section] = &[
         is_used: |meta| *meta.accounts != Accounts::default(),
         write: |meta, out| meta.accounts.write(out),
         read: |meta, reader| Accounts::read(reader).map(|accounts| meta.accounts = Arc::new(accounts)),
+    },
+    Section {
+        is_used: |meta| *meta.archive != ArchiveState::default(),
+        write: |meta, out| write_postcard(out, &*meta.archive),
+        read: |meta, reader| read_postcard(reader).map(|state| meta.archive = Arc::new(state)),
     },
 ];
 
@@ -131,6 +138,7 @@ impl Meta {
             placement: reader.list("placement", read_placement)?,
             access: Arc::default(),
             accounts: Arc::default(),
+            archive: Arc::default(),
             topics: TopicMap::new_sync(),
             by_id: TopicMap::new_sync(),
             annotations: SnapshotMap::new_sync(),

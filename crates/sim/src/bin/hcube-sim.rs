@@ -11,7 +11,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hcube_sim::{Scenario, run, run_compacted, run_damaged, run_transactional, run_with_ill_peer};
+use hcube_sim::{
+    Scenario, run, run_archived, run_compacted, run_damaged, run_transactional, run_with_ill_peer,
+};
 
 /// Command line arguments.
 struct Args {
@@ -20,6 +22,7 @@ struct Args {
     minutes: u64,
     threads: usize,
     only_transactions: bool,
+    only_archive: bool,
 }
 
 fn main() -> std::io::Result<()> {
@@ -34,6 +37,7 @@ fn main() -> std::io::Result<()> {
             run_transactional(&scenario),
             run_with_ill_peer(&scenario),
             run_damaged(&scenario),
+            run_archived(&scenario),
         );
         return writeln!(std::io::stdout(), "{reports:#?}");
     }
@@ -41,15 +45,21 @@ fn main() -> std::io::Result<()> {
         Some(args) if !arguments.is_empty() => run_many(&args),
         _ => writeln!(
             std::io::stderr(),
-            "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N] [--only transactions]"
+            "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N] [--only transactions|archive]"
         ),
     }
 }
 
 fn parse(arguments: &[String]) -> Option<Args> {
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let mut args =
-        Args { first: 0, end: u64::MAX, minutes: u64::MAX / 60, threads, only_transactions: false };
+    let mut args = Args {
+        first: 0,
+        end: u64::MAX,
+        minutes: u64::MAX / 60,
+        threads,
+        only_transactions: false,
+        only_archive: false,
+    };
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return None };
         match name.as_str() {
@@ -60,6 +70,7 @@ fn parse(arguments: &[String]) -> Option<Args> {
             "--minutes" => args.minutes = value.parse().ok()?,
             "--threads" => args.threads = value.parse().ok()?,
             "--only" if value == "transactions" => args.only_transactions = true,
+            "--only" if value == "archive" => args.only_archive = true,
             _ => return None,
         }
     }
@@ -85,11 +96,15 @@ fn run_many(args: &Args) -> std::io::Result<()> {
                     }
                     let scenario = Scenario::from_seed(seed);
                     let run_all = || {
+                        if args.only_archive {
+                            return run_archived(&scenario).restored;
+                        }
                         let committed = run_transactional(&scenario).committed;
                         if args.only_transactions {
                             return committed;
                         }
-                        let _checked = (run_compacted(&scenario), run_damaged(&scenario));
+                        let _checked =
+                            (run_compacted(&scenario), run_damaged(&scenario), run_archived(&scenario));
                         committed + run(&scenario).commits
                     };
                     match catch_unwind(AssertUnwindSafe(run_all)) {
@@ -105,9 +120,10 @@ fn run_many(args: &Args) -> std::io::Result<()> {
     });
     let runs = next.load(Ordering::Relaxed).min(args.end) - args.first;
     print(&format!(
-        "ran {runs} seeds from {}: {} batches acknowledged in {} s",
+        "ran {runs} seeds from {}: {} {} in {} s",
         args.first,
         commits.load(Ordering::Relaxed),
+        if args.only_archive { "checkpoints restored" } else { "batches acknowledged" },
         started.elapsed().as_secs()
     ));
     if failed.load(Ordering::Relaxed) {

@@ -12,7 +12,7 @@ use crate::machine::Machine;
 
 const NAME: &str = "committed entries never change";
 /// [`hcube_log::Entry::kind`] of a configuration change.
-const CONF: u8 = 1;
+pub(super) const CONF: u8 = 1;
 
 /// Identifies an entry by its hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,6 +166,11 @@ impl CommittedEntries {
             }
         }
         replica_log.commit = replica_log.commit.max(commit);
+    }
+
+    /// The term of a committed entry.
+    pub fn term(&self, shard: ShardId, index: u64) -> Option<u64> {
+        Some(self.shards.get(&shard)?.entries.get(&index)?.term)
     }
 
     /// The index of a committed batch.

@@ -41,7 +41,7 @@ pub(crate) struct Ledger {
     reads: Vec<(u16, Range<u64>, Records)>,
 }
 
-fn number_of(record: &Record) -> usize {
+pub(crate) fn number_of(record: &Record) -> usize {
     std::str::from_utf8(&record.value)
         .ok()
         .and_then(|text| text.trim().parse().ok())

@@ -15,6 +15,7 @@ impl Simulation {
         let (now, tick) = (self.now(at), matches!(event, Event::Tick));
         let Some(process) = self.machines[at].process_mut() else { return };
         process.peer.handle_event(now, event);
+        self.invariants.history.iter_mut().for_each(|history| history.on_proposals(&process.peer));
         // A busy peer handles several events before its actions are executed, at the latest with the next tick.
         if !tick && once_in(&mut self.streams.machines, 4) {
             return;
@@ -59,6 +60,7 @@ impl Simulation {
                     self.schedule(at, delay, ScheduledEvent::Coordinate);
                 }
             }
+            Action::Archive(input) => self.send_to_archiver(at, input),
             Action::RemoveFiles(files) => {
                 let Some(process) = self.machines[at].process() else { return };
                 // After a failure, the files are orphans and are deleted at the next start.
@@ -107,6 +109,9 @@ impl Simulation {
         let may_be_lost = if let Frame::Raft(envelopes) = frame {
             for envelope in envelopes {
                 self.invariants.on_send(&self.machines[from], envelope);
+            }
+            if self.muted == Some(from) {
+                return;
             }
             true
         } else {

@@ -51,6 +51,8 @@ pub(crate) enum Origin {
     Repair,
     /// This peer, which asks a node about a shard whose log is damaged here.
     Witness(ShardId, NodeId),
+    /// The archiver of this peer, with its own ID for the call.
+    Archiver(u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +75,8 @@ pub(crate) enum CallState {
     Markers(TransactionAnswer),
     /// Waits for the coordinator of this partition.
     Coordinator(u16),
+    /// Waits for the archiver.
+    Archiver,
     /// Forwarded to this peer.
     Forwarded(NodeId),
     /// Waits for the response to an identical poll, see [`crate::routing`].

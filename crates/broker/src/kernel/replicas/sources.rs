@@ -3,10 +3,10 @@
 use hcube_core::ids::ShardId;
 
 use super::Replicas;
-use crate::BatchSource;
 use crate::command::{PartitionId, batch_of};
 use crate::request::StoredBatch;
 use crate::slot::{Chunk, ChunkLocation};
+use crate::{BatchSource, ReadFilter, ReadPlan};
 
 impl Replicas {
     /// Where to read the first records in some offsets; `None` if this replica does not have them. They end before the next
@@ -51,6 +51,34 @@ impl Replicas {
             sources.push(self.source(shard, &Chunk { end: chunk.end.min(readable_end), ..*chunk })?);
         }
         Some(sources)
+    }
+
+    /// Plans to read the first records in some offsets for a copy, which stores complete batches and holes.
+    pub fn copy_plan(
+        &self,
+        shard: ShardId,
+        partition: PartitionId,
+        std::ops::Range { start: from, end }: std::ops::Range<u64>,
+        max_bytes: u64,
+    ) -> Option<ReadPlan> {
+        let mut sources = self.sources(shard, partition, from..end, max_bytes, end - from)?;
+        for source in &mut sources {
+            if let BatchSource::File { end: file_end, .. } = source {
+                // A hole may reach further.
+                *file_end = end.min(*file_end);
+            }
+        }
+        Some(ReadPlan {
+            partition,
+            from,
+            log_start: 0,
+            timestamp_ms: 0,
+            max_bytes,
+            max_records: end - from,
+            keeps_holes: true,
+            filter: ReadFilter::default(),
+            sources,
+        })
     }
 
     /// Where to read a chunk.

@@ -8,6 +8,7 @@ use hcube_core::ids::NodeId;
 use hcube_core::meta::{Changed, Member};
 use serde::{Deserialize, Serialize};
 
+use super::archiving::{ArchiveOutcome, RoundAnswer};
 use super::groups::{DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun};
 use super::status::{CompactionStatus, DiskStatus, NodeReport, ReplicaStatus, SlotStatus, TopicVolumes};
 use super::topic::TopicInfo;
@@ -171,6 +172,8 @@ answers! {
     NodeTopics(TopicVolumes),
     Damage(Box<DamageReport>),
     Witness(Box<LogWitness>),
+    Archive(ArchiveOutcome),
+    ArchiveRound(RoundAnswer),
 }
 
 /// [`Answer::Group`] or [`Answer::EstimatedGroup`].

@@ -5,6 +5,7 @@ use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Change, Meta};
 use hcube_core::topic::{slot_of, slot_of_client};
 
+use super::archiving::RoundStep;
 use super::{Consume, Pull, Request};
 use crate::command::{GroupChange, PartitionId};
 use crate::transaction::{Isolation, TransactionChange};
@@ -137,6 +138,11 @@ impl Request {
             }
             // A late retry could revert a newer change, for example unblock an identity again.
             Self::ChangeAccess(_) | Self::ChangeAccounts(_) => write("change-access"),
+            Self::Archive(_) | Self::ChangeArchive(_) => write("archive"),
+            // A round goes on without a peer whose link breaks.
+            Self::ArchiveRound { node, .. } => {
+                RequestProperties { retry_safe: false, ..read("archive", ServedBy::Node(*node)) }
+            }
         }
     }
 
@@ -149,6 +155,7 @@ impl Request {
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
             Self::ChangeAccounts(_) => feature::ACCOUNTS,
+            Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,
             Self::TimeIndex { .. } => feature::TIME_INDEX,
@@ -194,6 +201,7 @@ impl Request {
     /// The shard that the request reads or changes.
     pub fn shard(&self, meta: &Meta) -> ShardId {
         match self {
+            Self::ArchiveRound { step: RoundStep::Confirm { shard, .. }, .. } => *shard,
             Self::CreateTopic { .. }
             | Self::AlterTopic { .. }
             | Self::PutTopic { .. }
@@ -215,6 +223,9 @@ impl Request {
             | Self::DeleteGroup { .. }
             | Self::Repair { .. }
             | Self::WitnessLog { .. }
+            | Self::Archive(_)
+            | Self::ChangeArchive(_)
+            | Self::ArchiveRound { .. }
             | Self::NodeGroups { .. } => ShardId::META,
             Self::Publish { topic, partition, .. }
             | Self::Pull(Pull { topic, partition, .. })
@@ -277,7 +288,9 @@ impl Request {
             Self::Transact { change: TransactionChange::Join { participants, .. }, .. } => {
                 256 + size_of_val(&participants[..])
             }
-            Self::Coordinate { body, .. } => 256 + body.len(),
+            Self::Coordinate { body, .. } | Self::ArchiveRound { step: RoundStep::Work(body), .. } => {
+                256 + body.len()
+            }
             Self::ChangeAccess(change) => 256 + change.encoded_bytes(),
             Self::ChangeAccounts(change) => 256 + change.encoded_bytes(),
             Self::Consume(consume) => 256 + consume.changes.len() * size_of::<GroupChange>(),

@@ -142,7 +142,7 @@ impl Meta {
         let (epoch, next) = (self.epoch, ReplicaId(self.next_replica));
         let sole = replica.unwrap_or(Replica { id: next, node });
         self.next_replica += u64::from(replica.is_none());
-        self.losses.push(Loss { shard, epoch, survivor });
+        self.add_loss(Loss { shard, epoch, survivor });
         let Some(placement) = self.placement_of_mut(shard) else { return Ok(Changed::Done) };
         let mut leaving: Vec<Replica> = placement.all().filter(|replica| replica.id != sole.id).collect();
         leaving.sort_unstable_by_key(|replica| (replica.node, replica.id));
@@ -173,7 +173,7 @@ impl Meta {
         self.begin_topics_versions();
         self.epoch += 1;
         let (epoch, shard) = (self.epoch, ShardId::META);
-        self.losses.push(Loss { shard, epoch, survivor: Some(survivor) });
+        self.add_loss(Loss { shard, epoch, survivor: Some(survivor) });
         // The survivor is the only member of the shard's configuration. All other peers join again as learners.
         let left: Vec<NodeId> = self.present().map(|m| m.node).filter(|node| *node != survivor).collect();
         let mut next = self.next_replica;

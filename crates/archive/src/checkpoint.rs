@@ -1,0 +1,143 @@
+//! The format of `checkpoints/N`: the JSON `{"crc32c":"8 digits","checkpoint":{...}}`. The checksum covers the inner object's text.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hcube_core::archive::{ArchiveCause, ArchiveState, ArchiveSummary, RestorePoint};
+use hcube_core::ids::{ClusterId, ShardId};
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::ObjectPart;
+use crate::tasks::Result;
+
+/// The prefix of their keys.
+pub const CHECKPOINTS: &str = "checkpoints/";
+const FORMAT: u32 = 1;
+
+/// The state of all shards at the end of a round.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Checkpoint {
+    format: u32,
+    pub number: u64,
+    /// Random.
+    pub id: u64,
+    pub cluster: ClusterId,
+    pub feature_level: u32,
+    pub slots: u16,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// The sum of the durations of all rounds.
+    pub running_ms: u64,
+    pub interval_ms: u64,
+    pub pending_bytes: u64,
+    /// The last complete checkpoint, which may be this one.
+    pub newest: Option<RestorePoint>,
+    /// The oldest one that can be restored. It never falls.
+    pub floor: Option<RestorePoint>,
+    /// The running time at which the floor was last chosen. Each change starts a sweep.
+    pub floor_ms: u64,
+    pub is_floor_paused: bool,
+    pub is_retention_paused: bool,
+    /// No term or log index of the chain is greater.
+    pub index_max: u64,
+    /// Oldest first.
+    pub takeovers: Vec<Takeover>,
+    /// The manifest of the metadata with the newest access rules.
+    pub(crate) rules: Option<ObjectPart>,
+    pub shards: BTreeMap<ShardId, ShardEntry>,
+}
+
+/// A shard in a checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardEntry {
+    pub term: u64,
+    pub index: u64,
+    /// Size of its records and its state.
+    pub bytes: u64,
+    pub(crate) manifest: ObjectPart,
+}
+
+/// A restore that continues the chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// The first checkpoint of the new hypercube.
+    pub checkpoint: RestorePoint,
+    /// The checkpoint whose shards it has.
+    pub restored: RestorePoint,
+    /// The time that was requested.
+    pub at_ms: Option<u64>,
+}
+
+fn opening(inner: &[u8]) -> String {
+    format!(r#"{{"crc32c":"{:08x}","checkpoint":"#, crc32c::crc32c(inner))
+}
+
+impl Checkpoint {
+    pub fn key(number: u64) -> String {
+        format!("{CHECKPOINTS}{number:020}")
+    }
+
+    pub(crate) fn number_of(key: &str) -> Option<u64> {
+        key.strip_prefix(CHECKPOINTS)?.parse().ok().filter(|number| *number > 0 && Self::key(*number) == key)
+    }
+
+    /// The last checkpoint of an enabled archive.
+    pub(crate) fn last_of(state: &ArchiveState) -> Result<Self> {
+        let invalid = || {
+            Err(ArchiveCause::Invalid
+                .with("the metadata has no valid checkpoint; disable the archive, and enable it again"))
+        };
+        Self::decode(&state.checkpoint).unwrap_or_else(invalid)
+    }
+
+    /// An incomplete successor without changes.
+    pub(crate) fn followed_by(&self, RestorePoint { number, id, time_ms }: RestorePoint) -> Self {
+        Self { format: FORMAT, number, id, time_ms, pending_bytes: 0, ..self.clone() }
+    }
+
+    pub(crate) fn complete(&mut self) {
+        self.newest = Some(self.point());
+        self.floor = self.floor.or(self.newest);
+    }
+
+    pub fn point(&self) -> RestorePoint {
+        RestorePoint { number: self.number, id: self.id, time_ms: self.time_ms }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.newest == Some(self.point())
+    }
+
+    /// The takeover that has written this checkpoint.
+    pub fn takeover(&self) -> Option<Takeover> {
+        self.takeovers.last().copied().filter(|takeover| takeover.checkpoint == self.point())
+    }
+
+    pub fn summary(&self) -> ArchiveSummary {
+        let Self { number, floor: oldest, newest, pending_bytes, interval_ms, .. } = *self;
+        let bytes = self.shards.values().map(|entry| entry.bytes).sum();
+        ArchiveSummary { number, oldest, newest, bytes, pending_bytes, interval_ms }
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let inner = serde_json::to_vec(self).expect("a checkpoint can be encoded");
+        [opening(&inner).as_bytes(), &inner, b"}\n"].concat().into()
+    }
+
+    /// `None` if the bytes are damaged, and an error if they have a newer format.
+    pub fn decode(bytes: &[u8]) -> Option<Result<Self>> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            format: u32,
+        }
+        let (start, inner) = bytes.strip_suffix(b"}\n")?.split_at_checked(opening(&[]).len())?;
+        if start != opening(inner).as_bytes() {
+            return None;
+        }
+        match serde_json::from_slice::<Versioned>(inner).ok()?.format {
+            FORMAT => serde_json::from_slice(inner).ok().map(Ok),
+            other => Some(Err(ArchiveCause::Invalid
+                .with(format!("the archive has format {other}; use a newer version of hcube")))),
+        }
+    }
+}

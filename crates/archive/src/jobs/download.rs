@@ -1,0 +1,154 @@
+//! The second step of a restore: a founder writes its replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_broker::PartitionId;
+use hcube_broker::slot::{Chunk, ChunkLocation, PartitionState};
+use hcube_broker::start::founder_ops;
+use hcube_core::archive::{ArchiveCause, ArchiveProblem, RestoreSource};
+use hcube_core::ids::NodeId;
+use hcube_core::meta::Meta;
+use hcube_core::record::{greatest_timestamp_ms, messages_count};
+use hcube_log::disk::Disk;
+use hcube_log::sorted::{self, Row, SortedWriter};
+use hcube_log::{Base, Op, SortedFileId, SortedFileMeta};
+
+use super::contents::{ArchivedSlot, LANES, WINDOWS, with_offsets};
+use crate::chain;
+use crate::manifest::CopyKey;
+use crate::rows::read_extents;
+use crate::store::ArchiveBucket;
+use crate::tasks::Result;
+
+/// A file has the size of this many objects, like those of a replica that catches up.
+const FILE_OBJECTS: usize = 32;
+/// A download begins again after a failure, so it waits about 100 s for the store.
+const RETRIES: u32 = 9;
+
+fn disk_failed(error: io::Error) -> ArchiveProblem {
+    ArchiveCause::Disk
+        .with(format!("cannot write the restored records: {error}; check the disk and its size"))
+}
+
+pub(super) async fn download<D: Disk>(
+    mut bucket: ArchiveBucket,
+    genesis: &Meta,
+    source: &RestoreSource,
+    node: NodeId,
+    disk: &D,
+) -> Result<Vec<Op>> {
+    let checkpoint = chain::read_point(&bucket, source.checkpoint).await?;
+    bucket.retries = RETRIES;
+    for file in sorted::list_orphans(disk, &BTreeSet::new()).map_err(disk_failed)? {
+        sorted::remove_sorted(disk, file).map_err(disk_failed)?;
+    }
+    let replicas: Vec<_> = genesis
+        .shards()
+        .skip(1)
+        .filter_map(|(shard, placement)| Some((shard, placement.replica_on(node)?)))
+        .collect();
+    let sizes = replicas.iter().filter_map(|(shard, _)| Some(checkpoint.shards.get(shard)?.bytes));
+    bucket.io.mailbox().progress.total_bytes = sizes.sum();
+    let bases = stream::iter(replicas).map(async |(shard, replica)| {
+        let slot = ArchivedSlot::read(&bucket, &checkpoint, shard, genesis).await?;
+        let files = ReplicaFiles {
+            disk,
+            id: SortedFileId { shard, replica, generation: 0 },
+            bytes_max: FILE_OBJECTS * bucket.io.config.object_bytes,
+            open: None,
+            closed: Vec::new(),
+            chunks: BTreeMap::new(),
+        };
+        write_replica(&bucket, genesis, source.first_index, slot, files).await.map(|base| (shard, base))
+    });
+    let mut bases: BTreeMap<_, _> = bases.buffer_unordered(LANES).try_collect().await?;
+    Ok(founder_ops(genesis, node, |shard| bases.remove(&shard).expect("all replicas are written")))
+}
+
+async fn write_replica<D: Disk>(
+    bucket: &ArchiveBucket,
+    genesis: &Meta,
+    index: u64,
+    slot: ArchivedSlot,
+    mut files: ReplicaFiles<'_, D>,
+) -> Result<Base> {
+    let ArchivedSlot { mut state, catalog, extents } = slot;
+    let shard = files.id.shard;
+    let mut windows = read_extents(bucket, shard, &extents, WINDOWS);
+    while let Some(window) = windows.try_next().await? {
+        // The next requests start before the disk blocks.
+        bucket.io.sleep(0).await;
+        for (entry @ (key, extent), rows) in window {
+            let rows = rows.map_err(|damage| {
+                let damage = with_offsets(&damage, genesis, &entry);
+                damage.cause.with(format!("{damage}; restore another time, or other topics"))
+            })?;
+            if let Some(partition) = state.partition(key.partition) {
+                rows.into_iter().try_for_each(|row| files.append(row, partition)).map_err(disk_failed)?;
+            }
+            bucket.io.mailbox().progress.done_bytes += u64::from(extent.part.bytes);
+        }
+    }
+    files.close().map_err(disk_failed)?;
+    let seed = xxhash_rust::xxh3::xxh3_64(format!("{} {shard} {index}", genesis.cluster).as_bytes());
+    state.restore(seed, |topic| genesis.topic_by_id(topic).is_some());
+    state.restore_chunks(|id| {
+        (files.chunks.remove(&id).unwrap_or_default(), catalog.copies[&CopyKey::first(id)].marks)
+    });
+    Ok(Base { index, term: index, state: state.encode(), files: files.closed, ..Base::default() })
+}
+
+struct ReplicaFiles<'d, D: Disk> {
+    disk: &'d D,
+    /// Of the open file, or of the next one.
+    id: SortedFileId,
+    bytes_max: usize,
+    /// With the size of its batches.
+    open: Option<(SortedWriter<D>, usize)>,
+    closed: Vec<SortedFileMeta>,
+    chunks: BTreeMap<PartitionId, Vec<Chunk>>,
+}
+
+impl<D: Disk> ReplicaFiles<'_, D> {
+    /// The chunks follow those of the archived state. These have the corrected times, by which retention deletes.
+    fn append(&mut self, mut row: Row, state: &PartitionState) -> io::Result<()> {
+        let archived = state.chunks_from(row.end_offset() - 1).next();
+        let timestamp_ms = archived.map_or(state.timestamp_ms(), |chunk| chunk.timestamp_ms);
+        row.timestamp_ms = row.timestamp_ms.min(timestamp_ms);
+        let chunk = Chunk {
+            first: row.base_offset,
+            end: row.end_offset(),
+            timestamp_ms,
+            greatest_ms: greatest_timestamp_ms(&row.batch, row.timestamp_ms),
+            bytes: row.batch.len() as u64,
+            holes: row.records.saturating_sub(messages_count(&row.batch)).into(),
+            location: ChunkLocation::File(self.id),
+        };
+        let chunks = self.chunks.entry((row.topic, row.partition)).or_default();
+        match chunks.last_mut() {
+            Some(last)
+                if last.location == chunk.location && state.chunks_from(last.end - 1).next() == archived =>
+            {
+                *last = last.followed_by(chunk)
+            }
+            _ => chunks.push(chunk),
+        }
+        let (writer, bytes) = match &mut self.open {
+            Some(open) => open,
+            none => none.insert((SortedWriter::create(self.disk, self.id)?, 0)),
+        };
+        writer.append(&row)?;
+        *bytes += row.batch.len();
+        if *bytes >= self.bytes_max { self.close() } else { Ok(()) }
+    }
+
+    fn close(&mut self) -> io::Result<()> {
+        if let Some((writer, _)) = self.open.take() {
+            self.closed.push(writer.finish()?);
+            self.id.generation += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The commands of an administrator.
+
+use futures_util::future::try_join_all;
+use hcube_broker::archive::{ArchiveCommand, ArchiveOutcome};
+use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, RestorePoint};
+
+use super::change::change;
+use crate::chain::{self, ChainHead};
+use crate::checkpoint::Checkpoint;
+use crate::store::{ArchiveBucket, split_damage};
+use crate::tasks::{Result, TaskIo};
+use crate::work::{WorkOrder, WorkReport, send};
+
+const TIMEOUT_MS: u64 = 20_000;
+const PROBE_MS: u64 = 5_000;
+
+pub(crate) async fn execute(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
+    let late = || {
+        ArchiveCause::Unavailable
+            .with("the store did not respond within 20 s; check the URL, the endpoint and the network")
+    };
+    io.timeout(TIMEOUT_MS, run(io, command)).await.ok_or_else(late)?
+}
+
+async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
+    let state = io.meta().archive.clone();
+    match command {
+        ArchiveCommand::Enable(settings) if state.settings.as_ref() == Some(&settings) => {}
+        ArchiveCommand::Enable(settings) => enable(io, *settings).await?,
+        ArchiveCommand::Disable => change(io, ArchiveChange::Disable).await?,
+        ArchiveCommand::Checkpoint if state.settings.is_none() => {
+            return Err(
+                ArchiveCause::Disabled.with("the hypercube has no archive; run `hcube archive enable URL`")
+            );
+        }
+        ArchiveCommand::Checkpoint => {
+            state.failure.clone().filter(|_| state.is_fenced()).map_or(Ok(()), Err)?;
+            change(io, ArchiveChange::Request).await?;
+            // The leadership was confirmed for the command, so only the next checkpoint can have been captured before it.
+            return Ok(state.number + 2);
+        }
+        ArchiveCommand::Resume => {
+            if let Some(settings) = state.settings.clone().filter(|_| state.is_fenced()) {
+                let head =
+                    ChainHead::own(&ArchiveBucket::new(io, &settings.location), io.meta().cluster).await?;
+                change(io, beginning(io, state.version, settings, head.as_ref())).await?;
+            }
+            change(io, ArchiveChange::Resume).await?;
+        }
+    }
+    Ok(io.meta().archive.number)
+}
+
+async fn enable(io: &TaskIo, settings: ArchiveSettings) -> Result<()> {
+    settings.check()?;
+    let before = io.meta().archive.clone();
+    let bucket = ArchiveBucket::new(io, &settings.location);
+    let mut head = None;
+    let mut is_same = before.settings.as_ref().is_some_and(|before| before.location == settings.location);
+    if !is_same {
+        head = ChainHead::own(&bucket, io.meta().cluster).await?;
+        bucket.probe(async |key| probe_peers(&bucket, key).await).await?;
+        // Another endpoint or spelling of the URL may lead to the chain that the rounds are extending.
+        let is_current = head.as_ref().is_some_and(|head| head.newest.number >= before.summary.number);
+        if let Some(point) = before.summary.newest.filter(|_| is_current) {
+            is_same = split_damage(chain::read_point(&bucket, point).await)?.is_ok();
+        }
+    }
+    let mut result = Ok(());
+    let mut tried = None;
+    loop {
+        let state = io.meta().archive.clone();
+        let version = state.version;
+        if state.settings.as_ref() == Some(&settings) {
+            return Ok(());
+        } else if state.settings != before.settings {
+            return Err(ArchiveCause::Unavailable.with("another command has changed the archive; try again"));
+        } else if tried.replace(version) == Some(version) {
+            return result;
+        }
+        // If a round changes the version first, the loop tries again.
+        let settings = settings.clone();
+        let next = if is_same {
+            ArchiveChange::Configure { version, settings }
+        } else {
+            beginning(io, version, settings, head.as_ref())
+        };
+        result = change(io, next).await;
+    }
+}
+
+/// Peers that are down check the store with their first upload.
+async fn probe_peers(bucket: &ArchiveBucket, key: &str) -> Result<()> {
+    let order = WorkOrder::Probe { location: (*bucket.location).clone(), key: key.to_owned() };
+    let meta = bucket.io.meta();
+    let probes =
+        meta.present().map(async |member| match send(&bucket.io, member.node, &order, PROBE_MS).await {
+            Some(WorkReport::Failed(problem)) => {
+                Err(problem.cause.with(format!("node {}: {problem}", member.node)))
+            }
+            _ => Ok(()),
+        });
+    try_join_all(probes).await.map(drop)
+}
+
+/// Begins a chain, or continues one with its restore points. Its manifests may be those of a copy of this hypercube, so all
+/// records are uploaded again.
+fn beginning(
+    io: &TaskIo,
+    version: u64,
+    settings: ArchiveSettings,
+    head: Option<&ChainHead>,
+) -> ArchiveChange {
+    let meta = io.meta();
+    let number = head.map_or(1, ChainHead::next_number);
+    let point = RestorePoint { number, id: io.random(), time_ms: io.now().wall_ms };
+    let mut first = head.map_or(&Checkpoint::default(), |head| &head.newest).followed_by(point);
+    first.cluster = meta.cluster;
+    first.feature_level = meta.feature_level;
+    first.slots = meta.slots;
+    first.interval_ms = settings.interval_ms;
+    first.shards.clear();
+    ArchiveChange::Begin { version, settings, number, checkpoint: first.encode() }
+}

@@ -1,0 +1,117 @@
+//! The rows of extents, and how they are read.
+//!
+//! ```text
+//! u64 base offset, u64 timestamp of the leader, u32 length, the batch; little-endian
+//! ```
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use hcube_broker::PartitionId;
+use hcube_broker::request::StoredBatch;
+use hcube_core::codec::{Reader, Writer};
+use hcube_core::ids::ShardId;
+use hcube_core::record::{Batch, messages_count};
+use hcube_log::sorted::Row;
+
+use crate::manifest::IndexedExtent;
+use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
+use crate::tasks::Result;
+
+pub(crate) const HEADER_BYTES: usize = 20;
+/// Extents that are read together, at most.
+const WINDOW_EXTENTS: usize = 512;
+
+/// An extent with its rows, or with its damage.
+pub(crate) type ExtentRows = (IndexedExtent, Result<Vec<Row>>);
+
+pub(crate) fn write_row(out: &mut Vec<u8>, row: &Row) {
+    out.u64(row.base_offset);
+    out.u64(row.timestamp_ms);
+    out.bytes(&row.batch);
+}
+
+pub(crate) fn parse_row((topic, partition): PartitionId, stored: StoredBatch) -> Option<(Row, Batch)> {
+    let StoredBatch { base_offset, timestamp_ms, batch } = stored;
+    let parsed = Batch::parse_stored(batch.clone()).ok()?;
+    Some((
+        Row { topic, partition, base_offset, records: parsed.records_count(), timestamp_ms, batch },
+        parsed,
+    ))
+}
+
+/// A hole in place of the part of a row between two offsets.
+pub(crate) fn hole(row: &Row, first: u64, end: u64) -> Row {
+    let base_offset = row.base_offset.max(first);
+    let records = u32::try_from(row.end_offset().min(end) - base_offset).expect("a part of the row");
+    Row { base_offset, records, batch: Batch::hole(records).bytes().clone(), ..*row }
+}
+
+/// The rows that cover an extent. The first batch may begin with deleted records.
+fn decode_rows((key, extent): &IndexedExtent, bytes: Bytes) -> Option<Vec<Row>> {
+    let mut reader = Reader::new(bytes);
+    let mut rows = Vec::new();
+    let mut next = extent.first;
+    while next < extent.end {
+        let stored = StoredBatch {
+            base_offset: reader.u64("offset").ok()?,
+            timestamp_ms: reader.u64("timestamp").ok()?,
+            batch: reader.bytes("batch").ok()?,
+        };
+        let (row, _) = parse_row(key.partition, stored)?;
+        if row.base_offset > next || (row.base_offset < next && !rows.is_empty()) {
+            return None;
+        }
+        if row.end_offset() > next {
+            let row = if messages_count(&row.batch) == 0 { hole(&row, next, extent.end) } else { row };
+            next = row.end_offset();
+            rows.push(row);
+        }
+    }
+    (next == extent.end).then_some(rows)
+}
+
+/// Reads extents in their order, in windows of about the size of a full extent. This many windows are read at a time.
+pub(crate) fn read_extents<'r>(
+    bucket: &'r ArchiveBucket,
+    shard: ShardId,
+    mut extents: &'r [IndexedExtent],
+    windows: usize,
+) -> impl Stream<Item = Result<Vec<ExtentRows>>> + Unpin + 'r {
+    let all = std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = extents.iter().take(WINDOW_EXTENTS).take_while(|(_, extent)| {
+            bytes += u64::from(extent.part.bytes);
+            bytes <= bucket.io.config.extent_bytes.into()
+        });
+        let count = fitting.count().max(1);
+        extents.split_off(..count)
+    });
+    stream::iter(all).map(move |window| read_window(bucket, shard, window.to_vec())).buffered(windows)
+}
+
+async fn read_window(
+    bucket: &ArchiveBucket,
+    shard: ShardId,
+    mut window: Vec<IndexedExtent>,
+) -> Result<Vec<ExtentRows>> {
+    // A round writes the partitions of a slot one after the other, so one request gets many small extents.
+    window.sort_unstable_by_key(|(_, extent)| extent.part);
+    let runs = window.chunk_by(|(_, one), (_, next)| {
+        one.part.object == next.part.object && one.part.range().end == next.part.range().start
+    });
+    let reads = stream::iter(runs).map(|run| read_run(bucket, shard, run)).buffer_unordered(IN_FLIGHT);
+    let mut all = reads.try_concat().await?;
+    all.sort_unstable_by_key(|(extent, _)| *extent);
+    Ok(all)
+}
+
+async fn read_run(bucket: &ArchiveBucket, shard: ShardId, run: &[IndexedExtent]) -> Result<Vec<ExtentRows>> {
+    let first = run[0].1.part;
+    let range = first.range().start..run[run.len() - 1].1.part.range().end;
+    let decode = |bytes: Bytes| {
+        let rows = |extent: &IndexedExtent| decode_rows(extent, extent.1.part.within(first.start, &bytes)?);
+        run.iter().map(|extent| Some((*extent, Ok(rows(extent)?)))).collect()
+    };
+    let read = split_damage(bucket.read(&first.object.key(shard), Some(range), decode).await)?;
+    Ok(read.unwrap_or_else(|damage| run.iter().map(|extent| (*extent, Err(damage.clone()))).collect()))
+}

@@ -1,0 +1,151 @@
+//! A peer's part of a round: it uploads the shards that it has captured.
+
+mod capture;
+pub(crate) mod copy;
+pub(crate) mod repack;
+mod slot;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use futures_util::future::{join, join_all};
+use hcube_broker::PartitionId;
+use hcube_broker::archive::CapturedState;
+use hcube_core::archive::ArchiveCause;
+use hcube_core::ids::{NodeId, ShardId};
+
+use self::capture::ShardCapture;
+use self::slot::SlotUpload;
+use crate::catalog::ShardCatalog;
+use crate::checkpoint::{Checkpoint, ShardEntry};
+use crate::store::ArchiveBucket;
+use crate::tasks::{Result, TaskIo};
+use crate::work::{UploadOrder, UploadedShard, WorkReport};
+use crate::writer::ObjectWriter;
+
+/// Shards that are uploaded at a time. Each has one object in memory.
+const LANES: usize = 4;
+/// The most that second copies and repacking add to a round.
+const MAINTENANCE_MS: u64 = 10_000;
+
+/// What outlasts a round.
+#[derive(Default)]
+pub(crate) struct UploadMemory {
+    /// Those of the last round, so that an index is only read after a change of the leader.
+    pub catalogs: RefCell<BTreeMap<ShardId, ShardCatalog>>,
+    /// The partitions to read first.
+    pub urgent: RefCell<BTreeMap<ShardId, BTreeSet<PartitionId>>>,
+}
+
+struct PeerUpload {
+    bucket: ArchiveBucket,
+    order: UploadOrder,
+    memory: Rc<UploadMemory>,
+    deadline_ms: u64,
+    queue: RefCell<VecDeque<ShardCapture>>,
+}
+
+/// Checks that this peer has the same store as the leader, which has written an object.
+pub(crate) async fn check_shared(bucket: &ArchiveBucket, key: &str) -> Result<()> {
+    let url = bucket.url();
+    let missing =
+        || ArchiveCause::Refused.with(format!("cannot find {url}/{key}; all peers must share the store"));
+    bucket.get(key, Some(0..1)).await?.map(drop).ok_or_else(missing)
+}
+
+pub(crate) async fn upload(
+    io: TaskIo,
+    node: NodeId,
+    order: UploadOrder,
+    memory: Rc<UploadMemory>,
+) -> WorkReport {
+    let bucket = ArchiveBucket::new(&io, &order.settings.location);
+    memory.urgent.take();
+    memory.catalogs.borrow_mut().retain(|shard, _| order.shards.contains_key(shard));
+    let captures = order.shards.keys().map(|shard| ShardCapture::confirm(&io, node, order.round, *shard));
+    let last = Checkpoint::key(order.number.saturating_sub(1));
+    let (captures, shared) = join(join_all(captures), check_shared(&bucket, &last)).await;
+    if let Err(problem) = shared {
+        return WorkReport::Failed(problem);
+    }
+    // The time may not suffice for all shards, so they take turns.
+    let mut queue: Vec<_> = captures.into_iter().flatten().collect();
+    queue.sort_by_cached_key(|_| io.random());
+    let deadline_ms = io.now().mono_ms + order.settings.interval_ms.max(io.config.upload_ms_min);
+    let upload = PeerUpload { bucket, order, memory, deadline_ms, queue: RefCell::new(queue.into()) };
+    WorkReport::Uploaded(join_all((0..LANES).map(|_| upload.lane())).await.into_iter().flatten().collect())
+}
+
+impl PeerUpload {
+    fn next_capture(&self) -> Option<ShardCapture> {
+        let mut queue = self.queue.borrow_mut();
+        let urgent =
+            queue.iter().position(|capture| self.memory.urgent.borrow().contains_key(&capture.shard));
+        queue.remove(urgent.unwrap_or(0))
+    }
+
+    async fn lane(&self) -> Vec<(ShardId, Result<UploadedShard>)> {
+        let maintenance_ms = Cell::new(MAINTENANCE_MS.min(self.order.settings.interval_ms / 3));
+        let mut reports = Vec::new();
+        while let Some(mut capture) = self.next_capture() {
+            let report = self.upload_shard(&mut capture, &maintenance_ms).await;
+            let is_store_down =
+                report.as_ref().is_err_and(|problem| problem.cause == ArchiveCause::Unavailable);
+            reports.push((capture.shard, report));
+            if is_store_down {
+                break;
+            }
+        }
+        reports
+    }
+
+    async fn catalog(&self, shard: ShardId) -> Result<ShardCatalog> {
+        let cached = self.memory.catalogs.borrow_mut().remove(&shard);
+        let Some(part) = self.order.shards[&shard] else { return Ok(ShardCatalog::default()) };
+        match cached.filter(|cached| cached.stored.is_some_and(|stored| stored.part == part)) {
+            Some(cached) => Ok(cached),
+            None => ShardCatalog::load(&self.bucket, shard, part).await,
+        }
+    }
+
+    async fn upload_shard(
+        &self,
+        capture: &mut ShardCapture,
+        maintenance_ms: &Cell<u64>,
+    ) -> Result<UploadedShard> {
+        let shard = capture.shard;
+        let (cut, state) = capture.take().await?;
+        let mut catalog = self.catalog(shard).await?;
+        let mut writer = ObjectWriter::new(&self.bucket, shard, self.order.number, self.order.running_ms);
+        let (version, gap, pending_bytes) = match &state {
+            CapturedState::Metadata(meta) => {
+                (xxhash_rust::xxh3::xxh3_64(&meta.encode_for_archive()), None, 0)
+            }
+            CapturedState::Slot(slot) => {
+                let mut upload = SlotUpload { capture, slot, catalog: &mut catalog, writer: &mut writer };
+                let urgent = || self.memory.urgent.borrow_mut().get_mut(&shard)?.pop_first();
+                let gap = upload.copy_records(self.deadline_ms, urgent).await?;
+                let until_ms = self.bucket.io.now().mono_ms + maintenance_ms.get();
+                upload.maintain(until_ms).await?;
+                maintenance_ms.set(until_ms.saturating_sub(self.bucket.io.now().mono_ms));
+                (cut.index, gap, upload.pending_bytes())
+            }
+        };
+        let (stored, state_bytes) = match catalog.stored.filter(|stored| stored.version == version) {
+            Some(unchanged) => (unchanged, 0),
+            None => {
+                let state = match state {
+                    CapturedState::Metadata(meta) => meta.encode_for_archive(),
+                    CapturedState::Slot(slot) => slot.encode_for_archive(),
+                };
+                let stored = catalog.store(&mut writer, version, state).await?;
+                (stored, stored.state.bytes.into())
+            }
+        };
+        let entry =
+            ShardEntry { term: cut.term, index: cut.index, bytes: catalog.bytes(), manifest: stored.part };
+        self.memory.catalogs.borrow_mut().insert(shard, catalog);
+        Ok(UploadedShard { entry, gap, pending_bytes, state_bytes })
+    }
+}

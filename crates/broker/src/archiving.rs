@@ -1,0 +1,89 @@
+//! Connects a peer with its [archiver](crate::archive), and serves the steps of its rounds.
+
+mod captures;
+
+use hcube_core::ids::ShardId;
+
+use self::captures::{Captures, cuts};
+use crate::Action;
+use crate::archive::{ArchiveInput, ArchiveOutput, PeerResult, RoundAnswer, RoundStep};
+use crate::kernel::calls::call::{CallId, CallState, Origin};
+use crate::kernel::context::Context;
+use crate::kernel::notice::PeerNotice;
+use crate::request::{Answer, Request};
+
+#[derive(Debug, Default)]
+pub(crate) struct Archiving {
+    pub captures: Captures,
+    /// Whether the archiver has had an input. From then on it needs ticks.
+    is_used: bool,
+}
+
+impl Archiving {
+    pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
+        match notice {
+            PeerNotice::Tick if self.is_used || cx.env.meta.archive.settings.is_some() => {
+                self.send_view(cx);
+                self.captures.tick(cx);
+            }
+            PeerNotice::Resigned(shard) => self.captures.resigned(*shard),
+            PeerNotice::Answered { origin: Origin::Archiver(id), result } => {
+                self.send_view(cx);
+                let result = PeerResult::Reply(result.clone());
+                cx.actions.push(Action::Archive(ArchiveInput::Result { id: *id, result }));
+            }
+            _ => {}
+        }
+    }
+
+    fn send_view(&mut self, cx: &mut Context<'_>) {
+        self.is_used = true;
+        let term = cx.replicas.ready_term(ShardId::META);
+        cx.actions.push(Action::Archive(ArchiveInput::View { meta: cx.env.meta.clone(), term }));
+    }
+
+    pub fn serve(&mut self, cx: &mut Context<'_>, call: CallId) {
+        self.is_used = true;
+        let step = match cx.calls[call].request.clone() {
+            Request::Archive(command) => {
+                return self.pass_on(cx, call, ArchiveInput::Command { call, command });
+            }
+            Request::ArchiveRound { step, .. } => step,
+            other => unreachable!("not about the archive: {other:?}"),
+        };
+        let answer = match step {
+            RoundStep::Survey => RoundAnswer::Cuts(cuts(cx)),
+            RoundStep::Barrier { round, limit_ms } => {
+                RoundAnswer::Cuts(self.captures.begin(cx, round, limit_ms))
+            }
+            RoundStep::Release { round } => RoundAnswer::Released {
+                has_held: self.captures.release(cx, round),
+                time_ms: cx.replicas.time_ms(cx.env, ShardId::META),
+            },
+            RoundStep::Confirm { round, shard } => return self.captures.confirm(cx, call, round, shard),
+            RoundStep::Work(body) => return self.pass_on(cx, call, ArchiveInput::Work { call, body }),
+        };
+        cx.finish(call, Ok(Answer::ArchiveRound(answer)));
+    }
+
+    fn pass_on(&mut self, cx: &mut Context<'_>, call: CallId, input: ArchiveInput) {
+        self.send_view(cx);
+        cx.calls[call].may_be_executed = true;
+        cx.calls.set_state(call, CallState::Archiver);
+        cx.actions.push(Action::Archive(input));
+    }
+
+    pub fn output(&mut self, cx: &mut Context<'_>, output: ArchiveOutput) {
+        match output {
+            ArchiveOutput::Respond { call, answer } => {
+                if cx.calls.get(call).is_some() {
+                    cx.finish(call, Ok(*answer));
+                }
+            }
+            ArchiveOutput::Request { id, request, timeout_ms } => {
+                cx.call(Origin::Archiver(id), *request, timeout_ms)
+            }
+            ArchiveOutput::Capture { round, shard, order } => self.captures.execute(cx, round, shard, order),
+        }
+    }
+}

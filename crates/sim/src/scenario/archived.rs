@@ -1,0 +1,130 @@
+//! The run with an archive: faults of the store, then of the cluster too, recovery, and then one disaster.
+
+mod cluster;
+mod disasters;
+mod producers;
+mod takeover;
+
+use hcube_broker::Request;
+use hcube_broker::archive::ArchiveCommand;
+
+use self::cluster::{ArchivedCluster, SimLoad};
+use super::single_topic::{FaultPhase, cluster};
+use super::{Scenario, restart_machines};
+use crate::convergence::differences;
+use crate::invariants::check;
+use crate::report::ArchiveRunReport;
+use crate::store::StoreFaults;
+use crate::streams::{once_in, pick};
+
+/// The kinds of [`trouble`].
+const TROUBLES: u64 = 6;
+
+/// Runs a scenario with an archive.
+///
+/// # Panics
+/// If an invariant is violated. The message contains its name.
+pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
+    // These need a cluster of a certain shape.
+    match scenario.seed % 7 {
+        5 => disasters::replace_leaders(scenario),
+        6 => disasters::lose_a_slot(scenario),
+        _ => {}
+    }
+    let mut run = ArchivedCluster::found(cluster(scenario, |config| {
+        config.retention_ticks = 3;
+        config.aborted_max = 2;
+        config.archive_hold_ticks = if scenario.seed.is_multiple_of(3) { 1 } else { 30 };
+    }));
+    run.load = SimLoad::All;
+    let first = run.sim.streams.archive.below(TROUBLES);
+    for kind in first..first + TROUBLES {
+        trouble(&mut run, kind % TROUBLES);
+        (0..45).for_each(|_| step(&mut run));
+    }
+    chaos(&mut run, scenario);
+    heal(&mut run);
+    match scenario.seed % 7 {
+        0 => run = takeover::after_total_loss(run),
+        1 => run = takeover::beside_the_old_cluster(run),
+        2 => disasters::copy_all_disks(&mut run),
+        3 => disasters::lose_an_object(&mut run),
+        4 => disasters::upload_slowly(&mut run),
+        _ => {}
+    }
+    check_garbage(&mut run);
+    let report = run.store().report;
+    ArchiveRunReport { trace: run.sim.trace(), ..report }
+}
+
+fn chaos(run: &mut ArchivedCluster, scenario: &Scenario) {
+    let mut phase = FaultPhase::new(
+        &run.sim,
+        &Scenario { chaos_ms: scenario.chaos_ms / 3, ..scenario.clone() },
+        4_000_000,
+    );
+    let topic = run.producers.topic.clone();
+    while phase.next_round(&mut run.sim, &mut run.admin, &topic).is_some() {
+        if once_in(&mut run.sim.streams.archive, 30) {
+            let kind = run.sim.streams.archive.below(TROUBLES);
+            trouble(run, kind);
+        }
+        step(run);
+    }
+}
+
+/// Replaces the faults that concern the archive most.
+fn trouble(run: &mut ArchivedCluster, kind: u64) {
+    let sim = &mut run.sim;
+    let mut faults = StoreFaults { rate: 20, replaces_floors: true, ..StoreFaults::default() };
+    sim.network.lossy_machine = None;
+    match kind {
+        0 => faults.down_until_us = u64::MAX,
+        1 => faults.latency_us = 400_000,
+        2 => faults.range_us = 900_000,
+        3 => faults.rate = 200,
+        4 => faults.stalls_checkpoints = true,
+        _ => {
+            let running = sim.running_members();
+            sim.network.lossy_machine = pick(&mut sim.streams.archive, &running);
+        }
+    }
+    sim.store.faults = faults;
+}
+
+fn step(run: &mut ArchivedCluster) {
+    if once_in(&mut run.sim.streams.archive, 8) {
+        run.send(Request::Archive(ArchiveCommand::Checkpoint));
+    }
+    run.step();
+}
+
+fn heal(run: &mut ArchivedCluster) {
+    run.sim.heal();
+    run.admin.finish(&run.sim);
+    run.load = SimLoad::Idle;
+    // Late requests of the administrator arrive.
+    run.run_for(2_000_000);
+    run.wait("the cluster recovers", |run| {
+        restart_machines(&mut run.sim, &mut run.admin);
+        let targets = run.sim.running_members();
+        run.admin.run(&mut run.sim, &targets);
+        run.admin.unfinished().is_empty() && differences(&run.sim).is_empty()
+    });
+    run.load = SimLoad::All;
+    run.wait_for_restore_point();
+    let state = run.state();
+    check!("only injured objects are damaged", state.damage.is_none(), "{state:?}");
+}
+
+fn check_garbage(run: &mut ArchivedCluster) {
+    run.load = SimLoad::Idle;
+    let number = run.wait_for_restore_point();
+    // A failed command may leave its probe.
+    let old: Vec<_> = run.store().objects.keys().filter(|key| !key.starts_with("probes/")).cloned().collect();
+    run.wait("garbage is deleted", |run| {
+        let store = run.store();
+        let is_needed = |key| store.needed.values().any(|keys| keys.contains(key));
+        store.floor() > number && old.iter().all(|key| !store.objects.contains_key(key) || is_needed(key))
+    });
+}

@@ -1,0 +1,145 @@
+//! Disasters after which the same cluster goes on with its archive.
+
+use hcube_archive::CHECKPOINTS;
+use hcube_broker::archive::ArchiveCommand;
+use hcube_broker::{Answer, Request};
+use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::meta::Change;
+use hcube_core::topic::slot_of;
+
+use super::cluster::{ArchivedCluster, SimLoad, settings};
+use super::producers::ArchivedProducers;
+use crate::clients::random_changes::{QUEUE, TABLE, publish, record};
+use crate::invariants::check;
+use crate::machine::NEW_LEVEL;
+use crate::scenario::single_topic::SLOTS;
+use crate::scenario::{Scenario, initial_meta, simulation};
+use crate::streams::pick;
+
+/// A copy of all disks runs beside the original. Only one of them goes on writing.
+pub(super) fn copy_all_disks(run: &mut ArchivedCluster) {
+    let mut sim = run.sim.beside((*run.meta()).clone());
+    sim.invariants.is_suspended = true;
+    for original in &run.sim.machines {
+        let at = sim.add_machine();
+        sim.machines[at].disk = original.disk.fork();
+        sim.machines[at].addresses = original.addresses;
+        sim.machines[at].was_injured = original.was_injured;
+    }
+    run.sim.running_members().into_iter().for_each(|at| sim.start(at));
+    let mut copy = ArchivedCluster::new(sim, ArchivedProducers::new(run.producers.topic.clone()));
+    copy.load = SimLoad::Keys;
+    // The copy needs elections first. With this delay, either may win.
+    run.sim.store.faults.down_until_us = run.sim.time_us + run.sim.streams.archive.below(4_000_000);
+    run.wait("one of two copies is fenced", |run| {
+        while copy.sim.time_us < run.sim.time_us {
+            copy.step();
+        }
+        run.state().is_fenced() || copy.state().is_fenced()
+    });
+    // The copy is stopped. Its last checkpoint may still fence the original.
+    let number = run.store().newest().map_or(0, |newest| newest.number);
+    run.wait("checkpoints complete", |run| run.state().is_fenced() || run.state().summary.number > number);
+    run.succeed(&ArchiveCommand::Resume);
+    run.wait_for_restore_point();
+}
+
+/// An object is deleted behind the back of the cluster.
+pub(super) fn lose_an_object(run: &mut ArchivedCluster) {
+    const NAME: &str = "a lost object is replaced";
+    let keys = run.store().needed.values().next_back().cloned().unwrap_or_default();
+    let keys: Vec<_> = keys.iter().filter(|key| !key.starts_with(CHECKPOINTS)).collect();
+    let key = pick(&mut run.sim.streams.archive, &keys).expect("a restore point has objects");
+    run.store().objects.remove(key);
+    run.store().injured = Some(key.clone());
+    run.wait_for_restore_point();
+    run.wait(NAME, |run| run.store().restored.is_some());
+    run.wait_for_restore_point();
+    // The next checkpoints may not have needed the object.
+    let state = run.state();
+    let is_named =
+        state.damage.as_ref().is_none_or(|damage| damage.detail.contains(key) && state.is_floor_paused);
+    check!(NAME, is_named, "{state:?}");
+    run.run_for(2_000_000);
+    run.succeed(&ArchiveCommand::Resume);
+}
+
+/// Idle leaders are replaced without noticing it, while they still take part in rounds.
+pub(super) fn replace_leaders(scenario: &Scenario) {
+    let mut run = healthy_cluster(scenario, 6, 3);
+    for shard in (1..=SLOTS.into()).map(ShardId).cycle().take(8) {
+        run.run_for(2_000_000);
+        let mut peers = run.sim.machines.iter().map(|machine| machine.peer());
+        run.sim.muted =
+            peers.position(|peer| peer.and_then(|peer| peer.role(shard)).is_some_and(|role| role.leads));
+        run.run_for(900_000);
+        for _ in 0..12 {
+            run.send(Request::Archive(ArchiveCommand::Checkpoint));
+            run.run_for(100_000);
+        }
+        run.sim.muted = None;
+    }
+}
+
+/// The first upload of a compacted topic takes many times as long as its tombstones stay.
+pub(super) fn upload_slowly(run: &mut ArchivedCluster) {
+    run.load = SimLoad::Keys;
+    run.succeed(&ArchiveCommand::Disable);
+    for key in 0..40 {
+        let large = record(u64::MAX - key, 2_000, &mut run.sim.streams.clients);
+        run.request(&publish(run.topic(TABLE), 0, &[large]));
+    }
+    run.sim.store.faults.byte_us = 100;
+    run.succeed(&ArchiveCommand::Enable(Box::new(settings())));
+    run.wait_for_restore_point();
+    run.sim.heal();
+}
+
+/// In a cluster with single replicas, a slot begins again after a forced recovery. It outgrows its copy before the next upload.
+pub(super) fn lose_a_slot(scenario: &Scenario) {
+    const NAME: &str = "the archive follows a forced recovery";
+    let mut run = healthy_cluster(scenario, 3, 1);
+    let topic = run.topic(QUEUE);
+    let meta = run.meta();
+    // The first node gets the empty replica.
+    let (shard, placement) =
+        meta.shards().skip(1).find(|(_, placement)| !placement.votes(NodeId(1))).expect("slots are spread");
+    let partition = u16::from(ShardId::from(slot_of(&topic.name, 0, SLOTS)) != shard);
+    let write = |run: &mut ArchivedCluster, key| {
+        let records = [record(key, 20, &mut run.sim.streams.clients)];
+        let Answer::Published { base_offset, .. } = run.request(&publish(topic.clone(), partition, &records))
+        else {
+            unreachable!("a publish")
+        };
+        (base_offset, records)
+    };
+    write(&mut run, 0);
+    run.wait_for_restore_point();
+    run.sim.invariants.is_suspended = true;
+    run.sim.invariants.history = None;
+    run.sim.store.faults.down_until_us = u64::MAX;
+    run.sim.switch_off(run.sim.machine_of_node(placement.leader).expect("a member has a machine"));
+    run.wait("requests succeed", |run| {
+        run.send(Request::Change(Change::Recover { shard, version: placement.version, survivor: None }));
+        !run.meta().losses.is_empty()
+    });
+    let written: Vec<_> = (1..10).map(|key| write(&mut run, key)).collect();
+    run.sim.heal();
+    run.wait_for_restore_point();
+    let restored = run.store().restored.clone().expect("no object is damaged");
+    for (offset, [record]) in written {
+        let found = restored.records((topic.id, partition)).and_then(|all| all.get(&offset));
+        check!(NAME, found.is_some_and(|(_, found)| *found == record), "offset {offset} has {found:?}");
+    }
+    check!(NAME, run.state().is_floor_paused, "the lost records could be swept");
+}
+
+fn healthy_cluster(scenario: &Scenario, peers: u16, replication: u8) -> ArchivedCluster {
+    let mut sim = simulation(scenario, |setup| {
+        setup.meta = initial_meta(peers, SLOTS, replication, 1);
+        setup.meta.feature_level = NEW_LEVEL;
+        setup.wrong_clock = None;
+    });
+    sim.heal();
+    ArchivedCluster::found(sim)
+}
