@@ -121,3 +121,19 @@ tests:
         exp_samples: [{labels: '{alertname="HypercubeTransactionOpen", topic="orders", transactional_id="stuck"}', value: 1}]
       - {expr: 'ALERTS{transactional_id="slow"}', eval_time: 14m}
       - {expr: ALERTS, eval_time: 16m}
+
+  - name: an old restore point and a forgotten pause are reported once
+    interval: 1m
+    input_series:
+      - {series: 'hcube_health_reports{instance="a", peer="00"}', values: 2x450}
+      - {series: 'hcube_archive_restore_point_age_seconds{instance="a"}', values: 20x10 180+60x440}
+      - {series: 'hcube_archive_restore_point_age_seconds{instance="b"}', values: 20x10 181+60x440}
+      - {series: 'hcube_health_findings{instance="a", cause="archive-behind"}', values: _x11 1x440}
+      - {series: 'hcube_health_findings{instance="a", cause="archive-paused"}', values: 1x450}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7h
+        exp_samples:
+          - {labels: '{alertname="HypercubeArchiveBehind"}', value: 1}
+          - {labels: '{alertname="HypercubeArchiveWaiting"}', value: 1}

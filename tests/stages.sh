@@ -126,7 +126,7 @@ stage_model() {
 stage_verify() {
     install_command kcat kcat
     build_programs
-    "$HCUBE_BIN" verify --kill --pause --partition --wipe --scale 3..5 --kafka --transactions --duration 45s
+    "$HCUBE_BIN" verify --kill --pause --partition --wipe --scale 3..5 --kafka --transactions --restore --duration 45s
 }
 
 # Each documented way to install hcube, and its use outside of this repository. The longest ones compile it again.

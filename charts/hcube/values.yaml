@@ -105,6 +105,8 @@ hypercube:
   #   service: {type: LoadBalancer}
   #   hosts: [hcube.example.org]
   #   access: {kafkaListeners: {certificates: {caSecretName: clients-ca}, plaintext: Login}}
+  #   archive: {url: "s3://backups/demo", region: eu-central-1, secretName: s3}
+  #   restore: {}
   #   featureLevel: 1
   spec: {}
 

@@ -11,6 +11,7 @@ use hcube_verify::demo::DemoArgs;
 use hcube_verify::verify::VerifyArgs;
 
 use crate::access::args::{AuthCommand, BlockArgs, TokenCommand, UserCommand};
+use crate::archive::args::ArchiveSubcommand;
 use crate::cluster::args::ClusterCommand;
 use crate::cluster::console::args::ConsoleArgs;
 use crate::install::config::args::ConfigCommand;
@@ -159,6 +160,9 @@ pub enum Command {
     /// List or abort the open transactions, which hold readers back
     #[command(subcommand, alias = "transactions")]
     Transaction(TransactionSubcommand),
+    /// Back up everything continuously to an object store, and check its restore points
+    #[command(subcommand)]
+    Archive(ArchiveSubcommand),
     /// Save topics with their messages and consumer groups in a directory
     Backup(BackupArgs),
     /// Restore topics with their messages and consumer groups from a backup
@@ -236,6 +240,7 @@ impl Command {
             | Self::Local(_)
             | Self::Server(_)
             | Self::Config(_)
+            | Self::Archive(ArchiveSubcommand::List { .. } | ArchiveSubcommand::Verify { .. })
             | Self::Explain { .. }
             | Self::Completions { .. }
             | Self::Manual { .. }

@@ -10,6 +10,7 @@ use hcube_cli_common::exit;
 use hcube_cli_common::output::{Output, StdoutClosed, print_error, with_causes};
 
 mod access;
+mod archive;
 mod args;
 mod cluster;
 mod help;
@@ -209,6 +210,7 @@ async fn run_command(
         Command::Get(args) => messages::keys::get(args, connection, output).await,
         Command::Set(args) => messages::keys::set(args, connection, output).await,
         Command::Unset(args) => messages::keys::unset(args, connection, output).await,
+        Command::Archive(command) => archive::run(command, connection, forward, output).await,
         Command::Backup(args) => topics::backup::run(args, connection, output).await,
         Command::Restore(args) => topics::backup::restore::run(args, connection, output).await,
         Command::Replica(command) => cluster::replica::run(command, &client()?, output).await,

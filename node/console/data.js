@@ -35,6 +35,9 @@ function hasTransactions() {
 /** The disks of the peers that respond. @type {Poll<import("./types.d.ts").Disk[]>} */
 export const disks = new Poll(async () => (await get("/v1/cluster/disks")).disks, 5);
 
+/** The restore points. @type {Poll<import("./types.d.ts").Archive>} */
+export const archive = new Poll(() => get("/v1/archive"), 5);
+
 /** The sender of this page's requests, and the tokens that it may see. @type {Poll<import("./types.d.ts").AccessStatus>} */
 export const accessStatus = new Poll(() => get("/v1/access/status"), 5);
 

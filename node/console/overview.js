@@ -1,8 +1,8 @@
-// The figures on the first page: rates, the largest lags, and disks.
+// The figures on the first page: rates, the largest lags, disks, and restore points.
 
-import { disks, topics, userTopics } from "./data.js";
+import { archive, disks, topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
-import { bytes, count, counted, duration, rate } from "./format.js";
+import { bytes, count, counted, duration, rate, time } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps, keyOf } from "./group-data.js";
 import { sparkline, unknown } from "./parts.js";
 import { address, groupAddress } from "./router.js";
@@ -90,7 +90,18 @@ function diskCard({ members }) {
   return card("Fullest disks", "#/peers", figure, fullest.map((disk) => line(disk.label, h("a", { href: address(["peers", disk.label]) }, `Peer ${disk.label}`), diskUse(disk))));
 }
 
+function archiveCard() {
+  if (!archive.value?.enabled) return null;
+  if (!archive.current) return card("Restore point", "#/problems", unknown(), []);
+  const { age_ms: age, newest_restore_point_ms: newest, oldest_restore_point_ms: oldest, bytes: size, pending_bytes: pending } = archive.current;
+  return card("Restore point", "#/problems", age === null ? "none yet" : `${duration(Math.ceil(age / 1000))} old`, [
+    newest !== null && line("newest", "Newest", time(newest)),
+    oldest !== null && line("oldest", "Oldest", time(oldest)),
+    line("size", "Size", [pending > 0 && h("small", {}, `${bytes(pending)} pending`), bytes(size)]),
+  ]);
+}
+
 /** @param {import("./types.d.ts").Cluster} state */
 export function overview(state) {
-  return h("div", { class: "overview" }, rateCard(), lagCard(), diskCard(state));
+  return h("div", { class: "overview" }, rateCard(), lagCard(), diskCard(state), archiveCard());
 }

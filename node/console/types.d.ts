@@ -100,6 +100,15 @@ export interface Load {
   balancing: { enabled: boolean; moves: { number: number; time_ms: number; what: string; why: string }[] };
 }
 
+export interface Archive {
+  enabled: boolean;
+  oldest_restore_point_ms: number | null;
+  newest_restore_point_ms: number | null;
+  age_ms: number | null;
+  bytes: number;
+  pending_bytes: number;
+}
+
 export interface Disk {
   label: string;
   message_bytes: number;

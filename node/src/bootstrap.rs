@@ -48,6 +48,9 @@ pub enum Error {
     /// The metadata in the invitation cannot be decoded.
     #[error("cannot decode the invitation: {0}")]
     Invitation(#[from] DecodeError),
+    /// The genesis is that of a restore.
+    #[error("this node has not downloaded its replicas from the archive yet")]
+    Downloading,
     /// The disk has a log but no identity file.
     #[error(
         "the data directory has a log but no identity file; restore the file, or empty the directory to start as a new node"
@@ -103,13 +106,26 @@ pub fn identity<D: Disk>(disk: &D, new_incarnation: Incarnation) -> Result<DiskI
 /// # Errors
 /// See [`Error`].
 pub fn bootstrap<D: Disk>(disk: &D, log: hcube_log::Config, genesis: &Meta) -> Result<MemberIdentity, Error> {
+    found(disk, log, genesis, |node| genesis_ops(genesis, node))
+}
+
+/// Like [`bootstrap`], with the first operations of the log. Those of a restore refer to sorted files on the disk.
+///
+/// # Errors
+/// See [`Error`].
+pub fn found<D: Disk>(
+    disk: &D,
+    log: hcube_log::Config,
+    genesis: &Meta,
+    ops: impl FnOnce(NodeId) -> Vec<Op>,
+) -> Result<MemberIdentity, Error> {
     let incarnation = match disk_owner(disk, genesis.cluster)? {
         DiskOwner::Member(member) => return Ok(member),
         DiskOwner::Unbound(incarnation) => incarnation,
     };
     let node =
         node_of(genesis, incarnation).ok_or(Error::NotListed { cluster: genesis.cluster, incarnation })?;
-    create_log(disk, log, &genesis_ops(genesis, node))?;
+    create_log(disk, log, &ops(node))?;
     store_genesis(disk, genesis)?;
     bind(disk, incarnation, MemberIdentity { cluster: genesis.cluster, node })
 }

@@ -19,6 +19,8 @@ const SECRET_BYTES_MAX: usize = 4096;
 
 /// The send queue of a link has room for the largest message.
 const LINK_BYTES_MIN: usize = 17 << 20;
+/// The archive has about eight objects in memory, and so a sixteenth of it.
+const MEMORY_PER_OBJECT: usize = 128;
 
 /// The configuration of a node.
 #[derive(Debug, Clone)]
@@ -55,6 +57,12 @@ pub struct Config {
     /// The directory with `ca.crt` and `ca.key`. If set, all ports use TLS. All peers of a hypercube need the same
     /// setting.
     pub tls_dir: Option<PathBuf>,
+    /// The directory with the credentials of the archive, one file for each value.
+    pub archive_credentials: Option<PathBuf>,
+    /// The same for the source of a read-only restore, if they differ.
+    pub restore_credentials: Option<PathBuf>,
+    /// The buffers of the archive.
+    pub archive: hcube_archive::Config,
     /// Length of a tick in milliseconds. Leaders send heartbeats every 2 ticks, elections start after 10 to 20.
     pub tick_ms: u64,
     /// Size of new log segments in bytes, a multiple of 512 from 16 MiB to 2 GiB.
@@ -115,6 +123,9 @@ impl Config {
             cluster_secret,
             admin_token,
             tls_dir: None,
+            archive_credentials: None,
+            restore_credentials: None,
+            archive: hcube_archive::Config::default(),
             tick_ms: 100,
             segment_bytes: 64 << 20,
             sealed_segments_target: 3,
@@ -129,7 +140,10 @@ impl Config {
 
     /// Reduces the buffers to shares of the memory that the process may use, in bytes.
     pub fn fit_memory(self, memory: usize) -> Self {
+        let object_bytes = self.archive.object_bytes.min(memory / MEMORY_PER_OBJECT);
+        let extent_bytes = self.archive.extent_bytes.min(u32::try_from(object_bytes / 2).unwrap_or(u32::MAX));
         Self {
+            archive: hcube_archive::Config { object_bytes, extent_bytes, ..self.archive },
             request_bytes_max: self.request_bytes_max.min(shares::CORE_REQUESTS.of(memory)),
             read_bytes_max: self.read_bytes_max.min(shares::READS.of(memory)),
             group_bytes_max: self.group_bytes_max.min(shares::KAFKA_GROUPS.of(memory)),

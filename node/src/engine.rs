@@ -7,6 +7,7 @@
 //!                                   ├──> compaction ──> core
 //!                                   ├──> scrub ───────> core
 //!                                   ├──> coordinator ─> core
+//!                                   ├──> archive ─────> core
 //!                                   └──> links, clients
 //! ```
 //!
@@ -16,6 +17,7 @@
 //! Memory is bounded at the sources instead: [`Handle`] limits the requests in flight, each link limits the bytes that it
 //! reads ahead, and Raft limits the outstanding work of the core.
 
+mod archive_thread;
 mod clock;
 mod compaction_thread;
 mod coordinator_thread;
@@ -42,6 +44,7 @@ use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::MemberIdentity;
 use hcube_log::{Log, OpenError};
+use hcube_objects::ObjectStores;
 use hcube_storage::Storage;
 use tokio::runtime;
 use tokio::sync::watch;
@@ -54,6 +57,7 @@ use crate::links::Links;
 use crate::metrics::Metrics;
 use crate::own_addresses;
 
+use archive_thread::ArchiveThread;
 use clock::Clock;
 use core_thread::{Core, Outputs};
 use io_throttle::IoThrottle;
@@ -165,7 +169,20 @@ impl Engine {
         let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
         threads.spawn("scrub", move || scrub_thread::run(&jobs, &files, &core, &pace))?;
         let coordinator = threads.spawn_coordinator(config, &meta, &inputs, metrics)?;
+        let (archive, messages) = mpsc::channel();
+        let archive_thread = ArchiveThread {
+            config: config.archive,
+            node: member.node,
+            clock,
+            messages,
+            results: archive.clone(),
+            stores: ObjectStores::new(config.archive_credentials.clone()),
+            core: inputs.clone(),
+            metrics: Arc::clone(metrics),
+        };
+        threads.spawn("archive", move || archive_thread.run())?;
         let outputs = Outputs {
+            archive,
             coordinator,
             log: log_jobs,
             reads,

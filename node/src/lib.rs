@@ -28,6 +28,7 @@ mod metrics;
 mod node;
 mod own_addresses;
 mod port_tls;
+mod restore;
 pub mod run;
 pub mod server;
 mod service;

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+mod archive;
 mod auth;
 mod compaction;
 mod disk;
@@ -90,6 +91,7 @@ pub struct Metrics {
     compaction: compaction::CompactionMetrics,
     transactions: transactions::TransactionMetrics,
     pub(crate) threads: threads::ThreadMetrics,
+    pub(crate) archive: archive::ArchiveMetrics,
     pub(crate) health: health::HealthMetrics,
     pub(crate) disk: disk::DiskMetrics,
     pub(crate) topics: topics::TopicMetrics,
@@ -168,6 +170,7 @@ impl Metrics {
             compaction: compaction::CompactionMetrics::default(),
             transactions: transactions::TransactionMetrics::default(),
             threads: threads::ThreadMetrics::default(),
+            archive: archive::ArchiveMetrics::default(),
             health: health::HealthMetrics::default(),
             disk: disk::DiskMetrics::default(),
             topics: topics::TopicMetrics::default(),
@@ -219,6 +222,7 @@ impl Metrics {
         self.compaction.register(r);
         self.transactions.register(r);
         self.health.register(r);
+        self.archive.register(r);
         self.disk.register(r);
         self.topics.register(r);
         r.register("requests_in_flight", "Requests in flight, including forwarded ones", self.requests_in_flight.clone());

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use hcube_api::admin::{PodDiagnosis, UnusableDirectory};
+use hcube_api::archive::{RestoreReport, RestoreStage, StartRestore};
 use hcube_broker::start::StartError;
 use hcube_core::ids::{ClusterId, Incarnation};
 use hcube_core::meta::{self, Founder, GenesisError, Meta};
@@ -27,6 +28,7 @@ use crate::handle::Handle;
 use crate::links::{Introduction, Links, LinksConfig, LocalMember};
 use crate::metrics::Metrics;
 use crate::own_addresses;
+use crate::restore::UnboundDisk;
 use crate::waiting;
 
 /// Interval of checking for pending requests during a shutdown.
@@ -145,7 +147,7 @@ struct Shared {
 #[derive(Debug)]
 enum State {
     /// The node does not belong to a hypercube.
-    Unbound(RealDisk),
+    Unbound(Box<UnboundDisk>),
     Running(Engine),
     Ended,
 }
@@ -178,12 +180,13 @@ impl Node {
         // The system may have chosen the port.
         let config = Config { peer_listen: peer_address, ..config };
         tracing::info!(incarnation = %identity.incarnation, peers = %peer_address, "node started");
+        let unbound = UnboundDisk::new(config.clone(), identity.incarnation, disk.clone());
         let shared = Arc::new(Shared {
             config,
             incarnation: identity.incarnation,
             metrics,
             links: links.clone(),
-            state: Mutex::new(State::Unbound(disk.clone())),
+            state: Mutex::new(State::Unbound(unbound.into())),
             handle: watch::Sender::new(None),
             handed_off: watch::Sender::new(false),
             discarded: watch::Sender::new(false),
@@ -297,6 +300,27 @@ impl Node {
         let BootstrapParams { cluster, founders, slots, replication } = params;
         let mut genesis = meta::genesis(cluster, founders, slots, replication)?;
         genesis.feature_level = self.shared.config.feature_level;
+        self.found(genesis).await
+    }
+
+    /// Starts or continues the restore of this founder. Returns `None` if it is a member already.
+    pub(crate) async fn restore(
+        &self,
+        request: StartRestore,
+    ) -> Result<Option<RestoreReport>, BootstrapError> {
+        let (mut report, genesis) = match &mut *self.shared.state.lock().await {
+            State::Unbound(unbound) => unbound.restore(request),
+            State::Running(_) => return Ok(None),
+            State::Ended => return Err(BootstrapError::Start(NodeStartError::Ended)),
+        };
+        if let Some(genesis) = genesis {
+            self.found(genesis).await?;
+            report.stage = RestoreStage::Finished;
+        }
+        Ok(Some(report))
+    }
+
+    async fn found(&self, genesis: Meta) -> Result<Handle, BootstrapError> {
         let shared = Arc::clone(&self.shared);
         let introduction = Introduction::Genesis(genesis.into());
         let joining = tokio::spawn(async move { shared.become_member(introduction).await });
@@ -390,8 +414,8 @@ impl Shared {
     /// Makes this node a member as given by a genesis or an invitation. Does nothing if it is that member already.
     async fn become_member(&self, introduction: Introduction) -> Result<Handle, NodeStartError> {
         let mut state = self.state.lock().await;
-        let disk = match &*state {
-            State::Unbound(disk) => disk.clone(),
+        let unbound = match &mut *state {
+            State::Unbound(unbound) => unbound,
             State::Running(engine) => {
                 let handle = engine.handle();
                 let (bound, requested) = (handle.cluster(), introduction.cluster());
@@ -403,10 +427,20 @@ impl Shared {
             }
             State::Ended => return Err(NodeStartError::Ended),
         };
+        let restored = match &introduction {
+            Introduction::Genesis(genesis) if genesis.archive.source.is_some() => {
+                Some(unbound.download(genesis).ok_or(bootstrap::Error::Downloading)?)
+            }
+            _ => None,
+        };
+        let disk = unbound.idle().await;
         let (log, on_disk) = (self.config.log(), disk.clone());
         let member = blocking(move || match introduction {
             Introduction::Genesis(genesis) => {
-                let member = bootstrap::bootstrap(&on_disk, log, &genesis)?;
+                let member = match restored {
+                    Some(ops) => bootstrap::found(&on_disk, log, &genesis, |_| ops)?,
+                    None => bootstrap::bootstrap(&on_disk, log, &genesis)?,
+                };
                 tracing::info!(cluster = %member.cluster, node = %member.node, "joined a new hypercube as founder");
                 Ok::<_, bootstrap::Error>(member)
             }
@@ -493,8 +527,12 @@ fn source_address(listen: SocketAddr) -> Option<SocketAddr> {
 async fn accept_introductions(shared: Arc<Shared>, mut introductions: mpsc::Receiver<Introduction>) {
     while let Some(introduction) = introductions.recv().await {
         let cluster = introduction.cluster();
-        if let Err(error) = shared.become_member(introduction).await {
-            tracing::error!(%cluster, %error, "cannot join the hypercube that invited this node");
+        match shared.become_member(introduction).await {
+            // The other founders send the genesis until this one has joined.
+            Ok(_) | Err(NodeStartError::Membership(bootstrap::Error::Downloading)) => {}
+            Err(error) => {
+                tracing::error!(%cluster, %error, "cannot join the hypercube that invited this node")
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use hcube_api::archive::CREDENTIALS_DIR;
 use hcube_api::origin::WebOrigin;
 use hcube_core::{feature, limits};
 use hcube_process::{ShutdownSignal, ShutdownSignals};
@@ -118,6 +119,13 @@ pub struct Args {
     /// The longest `transaction.timeout.ms` of Kafka producers, as `transaction.max.timeout.ms` of Kafka
     #[arg(long, env = "HCUBE_TRANSACTION_MAX_TIMEOUT_MS", value_name = "MS", default_value_t = server::Config::default().transaction_timeout_ms_max, value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
     pub transaction_max_timeout_ms: u32,
+    /// Directory with the credentials of the archive, one file for each value, such as `AWS_ACCESS_KEY_ID`. Changes of the files
+    /// need no restart. The default is archive-credentials, beside the secret file
+    #[arg(long, env = "HCUBE_ARCHIVE_CREDENTIALS", value_name = "DIR")]
+    pub archive_credentials: Option<PathBuf>,
+    /// Directory with other credentials for the source of a read-only restore
+    #[arg(long, env = "HCUBE_RESTORE_CREDENTIALS", value_name = "DIR")]
+    pub restore_credentials: Option<PathBuf>,
     /// Size of new log segments
     #[arg(long, env = "HCUBE_SEGMENT_BYTES", value_name = "BYTES", default_value_t = 64 << 20)]
     pub segment_bytes: u64,
@@ -164,6 +172,8 @@ impl Args {
             feature_level: self.feature_level,
             segment_bytes: self.segment_bytes,
             scrub_interval_ms: self.scrub_interval_ms,
+            archive_credentials: Some(self.archive_credentials()),
+            restore_credentials: self.restore_credentials.clone(),
             ..Config::new(&self.data_dir, cluster_secret, admin_token)
         };
         let access = AccessConfig {
@@ -196,6 +206,10 @@ impl Args {
             Some(memory) => (config.fit_memory(memory), http.fit_memory(memory)),
             None => (config, http),
         })
+    }
+
+    fn archive_credentials(&self) -> PathBuf {
+        self.archive_credentials.clone().unwrap_or_else(|| self.secret_file.with_file_name(CREDENTIALS_DIR))
     }
 
     /// Parses `PORT` or `+N`. An empty environment variable sets nothing.
@@ -250,6 +264,8 @@ impl Args {
             ("HCUBE_KAFKA_PARTITIONS", self.kafka_partitions.to_string()),
             ("HCUBE_TRANSACTION_MAX_TIMEOUT_MS", self.transaction_max_timeout_ms.to_string()),
             ("HCUBE_SCRUB_INTERVAL_MS", self.scrub_interval_ms.to_string()),
+            ("HCUBE_ARCHIVE_CREDENTIALS", path(&self.archive_credentials())),
+            ("HCUBE_RESTORE_CREDENTIALS", list(self.restore_credentials.iter().map(path))),
             ("HCUBE_SEGMENT_BYTES", self.segment_bytes.to_string()),
             ("HCUBE_SHUTDOWN_DELAY_MS", self.shutdown_delay_ms.to_string()),
             ("HCUBE_LOG_JSON", self.log_json.to_string()),

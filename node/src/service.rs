@@ -1,6 +1,7 @@
 //! What a peer does for its clients, whatever their protocol: rights, limits, reading and appending.
 
 pub(crate) mod access;
+pub(crate) mod archive;
 pub(crate) mod broker;
 pub(crate) mod cluster;
 pub(crate) mod error;

@@ -1,5 +1,6 @@
 //! Builds the Kubernetes objects of a Hypercube from a valid spec and a plan. Pure.
 
+mod archive;
 mod external;
 mod image_version;
 mod network;
@@ -133,8 +134,9 @@ fn image(input: BuildInput<'_>) -> &str {
 
 /// An account without any role. Peers have a token of it in a volume of their own.
 fn service_account(input: BuildInput<'_>) -> ServiceAccount {
+    let annotations = input.spec.service_account.as_ref().map(|account| account.annotations.clone());
     ServiceAccount {
-        metadata: metadata(input, &input.names.name),
+        metadata: ObjectMeta { annotations, ..metadata(input, &input.names.name) },
         automount_service_account_token: Some(false),
         ..ServiceAccount::default()
     }

@@ -11,6 +11,11 @@ pub enum Error {
     NoResponse,
     #[error("cannot create a certificate authority: {0}")]
     Tls(#[from] hcube_tls::Error),
+    /// A restore takes more time. The text has its progress.
+    #[error("{0}")]
+    Restoring(String),
+    #[error("{}", .0.detail)]
+    Archive(hcube_api::archive::ArchiveFailure),
     /// An object has invalid content.
     #[error("{0}")]
     Object(String),

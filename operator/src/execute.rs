@@ -2,6 +2,7 @@
 
 mod action;
 mod apply;
+mod archive;
 pub(crate) mod backoff;
 mod drift;
 
@@ -121,6 +122,10 @@ pub(crate) async fn run_actions(
             decisions.action(action).await;
             continue;
         };
+        if let Some(notice) = archive::notice(input, action, &error) {
+            failures.push(notice);
+            continue;
+        }
         if error.is_rejection() {
             let notice = step_rejected(input, action, &error);
             if previous.is_none() {

@@ -5,6 +5,7 @@
 //! down, clients can still publish and subscribe; only scaling and repairs stop.
 
 pub(crate) mod access;
+mod archive;
 pub mod build;
 pub mod config;
 pub mod context;

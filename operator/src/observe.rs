@@ -178,7 +178,9 @@ async fn cluster_view(
             let has_balancing = placement.feature_level >= hcube_core::feature::BALANCING;
             let balancing = if has_balancing { context.peers.balancing(peer).await.ok() } else { None };
             let health = request_health(context, &placement, observed, peers).await;
-            return Some(ObservedCluster { members, cluster: placement, balancing, health });
+            let has_archive = placement.feature_level >= hcube_core::feature::ARCHIVE;
+            let archive = if has_archive { context.peers.archive(peer).await.ok() } else { None };
+            return Some(ObservedCluster { members, cluster: placement, balancing, health, archive });
         }
     }
     None

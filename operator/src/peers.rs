@@ -6,6 +6,7 @@ mod http;
 use futures_util::future::BoxFuture;
 use hcube_api::accounts::PolicyDefinition;
 use hcube_api::admin::{AddMember, Bootstrap, Members, PeerIdentity, PodDiagnosis};
+use hcube_api::archive::{ArchiveOverview, PutArchive, RestoreReport, StartRestore};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::{GroupDescription, PutGroup};
 use hcube_api::health::ClusterHealth;
@@ -52,6 +53,9 @@ pub enum MemberChange {
     Remove(NodeId, ClusterId),
     SetReplication(ClusterId, u8),
     SetBalancing(ClusterId, bool),
+    CheckArchive(PutArchive),
+    EnableArchive(PutArchive),
+    DisableArchive(ClusterId),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +89,12 @@ pub trait PeerClient: Send + Sync {
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>>;
     fn health<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ClusterHealth, Error>>;
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>>;
+    fn archive<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ArchiveOverview, Error>>;
+    fn restore<'a>(
+        &'a self,
+        peer: &'a PeerEndpoint,
+        request: &'a StartRestore,
+    ) -> BoxFuture<'a, Result<RestoreReport, Error>>;
     fn change_members<'a>(
         &'a self,
         peer: &'a PeerEndpoint,

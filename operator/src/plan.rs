@@ -4,6 +4,7 @@
 //! special handling.
 
 mod action;
+mod archive;
 mod bootstrap;
 mod data_loss;
 mod directories;
@@ -103,6 +104,7 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
     pod_failures::plan(input, &mut plan);
     name_resolution::plan(input, &mut plan);
     rollout_progress::plan(input, &mut plan);
+    archive::plan(input, &mut plan);
     plan
 }
 
@@ -152,8 +154,9 @@ impl ReconcilePlan {
     }
 
     /// Removes what was only true for pods with the previous template.
-    pub(crate) fn forget_pod_failures(&mut self) {
+    pub(crate) fn forget_old_pods(&mut self) {
         pod_failures::forget(self);
+        self.actions.retain(|action| !matches!(action, PlanAction::EnableArchive(_)));
     }
 
     fn act(&mut self, action: PlanAction) {

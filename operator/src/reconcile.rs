@@ -107,7 +107,7 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
             has_fixed_ids: openshift::has_fixed_ids(context.defaults.is_openshift, set.as_deref()),
         });
         if execute::changes_pod_template(context, &objects) {
-            plan.forget_pod_failures();
+            plan.forget_old_pods();
         }
         let mut notices = execute::apply_objects(context, input, &plan, &objects, &mut decisions).await;
         notices.extend(
@@ -145,6 +145,7 @@ async fn report(
     let _elapsed = tokio::time::timeout(TOPICS_TIMEOUT, update).await;
     let mut drafts = status::conditions(input, plan);
     drafts.push(status::previous_ca(secrets, SystemTime::now()));
+    drafts.extend(status::archiving(input));
     next.conditions =
         conditions::merge(&before.conditions, &drafts, hypercube.metadata.generation, &crate::context::now());
     status::patch(context, hypercube, &next).await?;

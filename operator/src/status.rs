@@ -1,5 +1,6 @@
 //! The status of a Hypercube.
 
+mod archive;
 mod conditions;
 mod patch;
 mod previous_ca;
@@ -9,6 +10,7 @@ use hcube_api::cluster::MemberState;
 use hcube_crd::hypercube::{HypercubeMember, HypercubeMemberState, RotationStatus, SlotsStatus};
 use hcube_crd::{Amount, HypercubeStatus};
 
+pub(crate) use archive::archiving;
 pub(crate) use conditions::{conditions, paused_conditions};
 pub(crate) use patch::{apply_status, patch, patch_stalled};
 pub(crate) use previous_ca::previous_ca;
@@ -65,6 +67,9 @@ pub(crate) fn compute(
         status.replication_factor = Some(view.cluster.replication);
         status.members = members(input, view);
         status.slots = Some(slots(view));
+        if let Some(overview) = &view.archive {
+            status.archive = archive::restore_points(overview);
+        }
         let last_move = view.balancing.as_ref().and_then(|balancing| balancing.moves.last());
         status.moves_by_load = last_move.map(|change| change.number).max(before.moves_by_load);
     } else {

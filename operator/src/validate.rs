@@ -72,6 +72,7 @@ pub fn errors(spec: &HypercubeSpec) -> Vec<String> {
         address.is_none_or(|address| host_and_port(address).is_some()),
         format!("service.externalAddress must be a host and a port, not {:?}", address.unwrap_or_default()),
     );
+    errors.extend(crate::archive::selection(spec).err());
     errors.extend(resource_errors(&spec.resources));
     let invalid_hosts = spec.hosts.iter().filter(|text| host(text).is_none());
     errors.extend(
@@ -122,6 +123,13 @@ mod tests {
             (json!({"replicationFactor": 2}), "replicationFactor"),
             (json!({"replicas": 2}), "replicas"),
             (json!({"slots": 48}), "slots"),
+            (json!({"archive": {"url": "s3://b"}}), "archive.secretName"),
+            (json!({"archive": {"url": "file:///data/a", "claimName": "c"}}), "archive.claimName"),
+            (json!({"archive": {"url": "s3://b", "secretName": "s", "window": "1s"}}), "archive.window"),
+            (json!({"archive": {"url": "s3://b", "secretName": "s"}, "featureLevel": 3}), "archive"),
+            (json!({"restore": {}}), "restore.url"),
+            (json!({"restore": {"url": "s3://b", "secretName": "s", "at": "noon"}}), "restore.at"),
+            (json!({"restore": {"url": "s3://b", "secretName": "s", "topics": ["a b"]}}), "restore.topics"),
             (json!({"storage": {"size": "tiny"}}), "storage.size"),
             (json!({"storage": {"size": "1Mi"}}), "storage.size"),
             (json!({"storage": {"className": "a", "storageClassName": "b"}}), "storage.className"),

@@ -1,4 +1,4 @@
-"""copier.py SERVERS INPUT OUTPUT ID: copies numbers exactly once with librdkafka, and aborts a fifth of its transactions.
+"""copier.py SERVERS INPUT OUTPUT ID [SETTING=VALUE...]: copies numbers exactly once with librdkafka, and aborts a fifth of its transactions.
 
 The name of the input is also that of the group. An error that librdkafka calls neither retriable nor abortable ends the program.
 So does a transaction that hangs, because the other copiers of the group would hide that.
@@ -38,17 +38,18 @@ def repeat(call: Callable[[float], object]) -> None:
 
 
 class Copier:
-    def __init__(self, servers: str, source: str, target: str, name: str) -> None:
+    def __init__(self, servers: str, source: str, target: str, name: str, *lines: str) -> None:
+        common = {"bootstrap.servers": servers, **dict(line.split("=", 1) for line in lines)}
         self.target = target
         self.batch: list[Message] = []
         # With one address, a lost connection makes librdkafka 2.16 bootstrap again. `send_offsets_to_transaction` then hangs, also
         # with a single broker of Kafka.
         recovery = {"metadata.recovery.strategy": "rebootstrap" if "," in servers else "none"}
-        self.producer = Producer({"bootstrap.servers": servers, "transactional.id": name, "batch.num.messages": 2, **recovery})
+        self.producer = Producer({**common, "transactional.id": name, "batch.num.messages": 2, **recovery})
         repeat(self.producer.init_transactions)
         self.partitions = len(self.producer.list_topics(target, TIMEOUT_SECONDS).topics[target].partitions)
         settings = {"enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000, "fetch.wait.max.ms": 50}
-        self.consumer = Consumer({"bootstrap.servers": servers, "group.id": source, **settings})
+        self.consumer = Consumer({**common, "group.id": source, **settings})
         self.consumer.subscribe([source], on_assign=self.rebalance, on_revoke=self.rebalance)
 
     def rebalance(self, consumer: Consumer, _: list[TopicPartition]) -> None:

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import ssl
 import subprocess
 import time
@@ -28,6 +29,8 @@ class Cluster:
         self.ports = range(base_port, base_port + PEERS)
         self.has_tls = has_tls or has_tenants
         self.has_tenants = has_tenants
+        self.archive = ["--archive", str(directory / "archive"), "--interval", "2s", "--window", "30s"]
+        self.restores = 0
         self.tls: ssl.SSLContext | None = None
         # The file with the token of each sender. That of most requests has the empty name.
         self.token_files = dict.fromkeys(["", "observer", "administrator"], self.local / "token")
@@ -50,7 +53,7 @@ class Cluster:
 
     def start(self) -> None:
         tls = ["--tls"] if self.has_tls else []
-        self.command("local", "up", "--peers", PEERS, "--slots", 16, "--base-port", self.ports[0], *tls)
+        self.command("local", "up", "--peers", PEERS, "--slots", 16, "--base-port", self.ports[0], *tls, *self.archive)
         if self.has_tls:
             self.tls = ssl.create_default_context(cafile=self.local / "ca.crt")
         if self.has_tenants:
@@ -80,6 +83,8 @@ class Cluster:
             grows = len(self.ports) == PEERS
             self.command("local", "add" if grows else "remove")
             self.ports = range(self.ports.start, self.ports.start + PEERS + grows)
+        elif how == "restore":
+            self.restore()
         else:
             self.check_processes()
             if how == "kill":
@@ -89,6 +94,18 @@ class Cluster:
             self.command("local", "up")
         # Leaderships return to their peers. A change in that time could have an unknown outcome.
         time.sleep(2)
+
+    def restore(self) -> None:
+        """Deletes the data of all peers, and restores the archive to another number of them. The certificate authority stays."""
+        self.check_processes()
+        self.command("archive", "checkpoint")
+        self.command("local", "down", "--kill")
+        for path in self.local.glob("peer-*"):
+            if path.is_dir():
+                shutil.rmtree(path)
+        self.ports = range(self.ports.start, self.ports.start + PEERS + (len(self.ports) == PEERS))
+        self.command("local", "up", "--peers", len(self.ports), "--restore", *self.archive)
+        self.restores += 1
 
     def check_processes(self) -> None:
         for peer in self.command("local", "status", accepted=1)[0]["peers"]:

@@ -165,10 +165,14 @@ def fence(c: Context, producer: str, via: str) -> None:
         c.command("transaction", "abort", c.name(producer))
     else:
         c.kafka.begin(c.name(producer))
+    expect_aborted(c, producer)
+    c.await_transactions()
+
+
+def expect_aborted(c: Context, producer: str) -> None:
     c.model.end(producer, commits=False)
     try:
         c.producers.pop(producer).commit_transaction(TIMEOUT)
     except KafkaException:
-        c.await_transactions()
-    else:
-        raise Mismatch("fencing", "the commit of an aborted transaction succeeded")
+        return
+    raise Mismatch("fencing", "the commit of an aborted transaction succeeded")

@@ -11,6 +11,7 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented,
 )
 from confluent_kafka.cimpl import NewPartitions, NewTopic
 from context import Context
+from message_operations import expect_aborted
 from model import Topic, records
 from outcomes import expect, require
 from steps import TOPICS, VIAS, operation
@@ -160,7 +161,12 @@ def restart(c: Context, how: str) -> None:
     """Restarts all peers."""
     require(any(topic.ends for topic in c.model.topics.values()))
     c.limit("peers", 1)
+    restores = c.cluster.restores
     c.change_cluster(how)
+    # Another sequence may have requested it.
+    if c.cluster.restores > restores:
+        for producer in list(c.producers):
+            expect_aborted(c, producer)
     c.restarted = c.model.tick()
     c.http.close()
     c.await_transactions()
@@ -170,3 +176,10 @@ def restart(c: Context, how: str) -> None:
 def scale(c: Context) -> None:
     """Adds a sixth peer, or removes it."""
     restart(c, "scale")
+
+
+@operation(0.7)
+def restore_archive(c: Context) -> None:
+    """All disks are lost after a restore point. Open transactions are aborted, and nothing else changes."""
+    restart(c, "restore")
+    expect("archive", c.http.call("describeArchive")["enabled"], True)

@@ -69,22 +69,35 @@ impl LocalCluster {
     }
 
     fn launch(shape: Shape, has_tls: bool, prepare: impl FnOnce(&Path)) -> Self {
+        let cluster = Self::unstarted(shape, has_tls);
+        prepare(&cluster.dir);
+        let _ = cluster.try_up(&["--slots", &shape.slots.to_string()]).ok();
+        cluster
+    }
+
+    /// A directory and ports for [`Self::try_up`].
+    pub fn unstarted(shape: Shape, has_tls: bool) -> Self {
         let held = tempfile::Builder::new().prefix("hcube-tests-").tempdir();
         let held = held.unwrap_or_else(|error| panic!("no temporary directory: {error}"));
         let dir = held.path().to_owned();
-        prepare(&dir);
-        let base_port = free_base_port(shape.peers);
-        let cluster = Self { shape, base_port, client: http::client(), has_tls, dir, held: Some(held) };
-        let numbers =
-            [shape.peers, shape.slots, u16::from(shape.replication), base_port].map(|n| n.to_string());
-        let [peers, slots, replication, port] = &numbers;
-        let mut up = vec!["up", "--peers", peers, "--slots", slots];
-        up.extend(["--replication", replication, "--base-port", port]);
-        if has_tls {
-            up.push("--tls");
+        Self {
+            shape,
+            base_port: free_base_port(shape.peers),
+            client: http::client(),
+            has_tls,
+            dir,
+            held: Some(held),
         }
-        let _ = cluster.local(&up).ok();
-        cluster
+    }
+
+    /// Runs `hcube local up` with all settings except the slots.
+    pub fn try_up(&self, options: &[&str]) -> CommandOutput {
+        let numbers =
+            [self.shape.peers, self.shape.replication.into(), self.base_port].map(|n| n.to_string());
+        let [peers, replication, port] = &numbers;
+        let mut up = vec!["up", "--peers", peers, "--replication", replication, "--base-port", port];
+        up.extend(self.has_tls.then_some("--tls"));
+        self.local(&[&up, options].concat())
     }
 
     /// Directory with the data, logs and secrets of all peers.

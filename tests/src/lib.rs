@@ -26,6 +26,7 @@ pub mod publisher;
 pub mod raw;
 pub mod reading;
 pub mod readme;
+pub mod s3_server;
 pub mod servers;
 pub mod steady_traffic;
 pub mod tmpfs;

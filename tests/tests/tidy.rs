@@ -53,17 +53,19 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-load", 3),
     ("hcube-operator", 3),
     ("hcube-coordinator", 4),
+    ("hcube-archive", 4),
     ("hcube-storage", 4),
     ("hcube-sim", 5),
-    ("hcube-node", 5),
+    ("hcube-objects", 5),
+    ("hcube-node", 6),
     ("hcube-cli-common", 3),
     ("hcube-input", 4),
     ("hcube-local", 4),
     ("hcube-verify", 5),
-    ("hcube-cli", 6),
-    ("hcube-tests", 7),
-    ("hcube-compare", 7),
-    ("hcube-micro", 7),
+    ("hcube-cli", 7),
+    ("hcube-tests", 8),
+    ("hcube-compare", 8),
+    ("hcube-micro", 8),
 ];
 
 /// Packages without I/O, threads, clocks and randomness, with their directories.
@@ -72,6 +74,7 @@ const PURE: &[(&str, &str)] = &[
     ("hcube-consensus", "crates/consensus/src/"),
     ("hcube-broker", "crates/broker/src/"),
     ("hcube-coordinator", "crates/coordinator/src/"),
+    ("hcube-archive", "crates/archive/src/"),
     ("hcube-health", "crates/health/src/"),
 ];
 const IO_CRATES: &[&str] = &["axum", "rand", "reqwest", "rustix", "tempfile", "tokio"];

@@ -112,11 +112,19 @@ pub async fn run(command: LocalCommand, output: &Output) -> anyhow::Result<()> {
 
 async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
     let listen = args.tls_address();
-    let UpArgs { dir: selected, peers, slots, replication, base_port, host, foreground, .. } = args;
+    let UpArgs { dir: selected, peers, slots, replication, base_port, host, foreground, archive, .. } = args;
+    let usage = archive.usage()?;
     let options = FleetOptions { peers, slots, replication, base_port, listen };
     let lifetime = if foreground { Lifetime::Attached } else { Lifetime::Detached };
     let dir = directory(&selected)?;
     let mut fleet = Fleet::open_or_create(&dir, options, lifetime).await?;
+    if archive.restore && fleet.is_bootstrapped() {
+        bail!(
+            "{} holds a hypercube already; start it without --restore, or restore with another --dir and --base-port",
+            dir.display()
+        );
+    }
+    archive.link_credentials(fleet.dir())?;
     if fleet.add_hosts(&host)? {
         output.info(format_args!(
             "the running peers accept {} after `hcube local down` and `hcube local up`",
@@ -124,7 +132,7 @@ async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
         ));
     }
     let started = tokio::select! {
-        started = fleet.up() => started?,
+        started = fleet.up_with(usage.as_ref().map(|usage| (usage, output))) => started?,
         () = signals::interrupted() => {
             fleet.relock().await?;
             fleet.down(false).await?;
@@ -137,6 +145,13 @@ async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
         .collect();
     if !replaced.is_empty() {
         wait_until_restored(&fleet, &replaced, output).await;
+    }
+    if usage.is_some() {
+        let admins = fleet.admins(None)?;
+        tokio::select! {
+            finished = archive.finish(&admins, fleet.cluster_id(), output) => finished?,
+            () = signals::interrupted() => bail!("interrupted; see `hcube archive status`"),
+        }
     }
     match fleet.resize() {
         Some(PendingResize::Grow { .. }) => {

@@ -22,6 +22,8 @@ struct K8sStatus {
     replication: u8,
     feature_level: Option<u32>,
     slots: Option<SlotsStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    newest_restore_point: Option<String>,
     /// Addresses for clients outside the Kubernetes cluster, as `host:port`.
     external_addresses: Vec<String>,
     #[serde(skip)]
@@ -104,6 +106,7 @@ fn status(hypercube: &Hypercube, pods: &[Pod]) -> K8sStatus {
         replication: reported.replication_factor.unwrap_or(hypercube.spec.replication_factor),
         feature_level: reported.feature_level,
         slots: reported.slots,
+        newest_restore_point: reported.archive.and_then(|archive| archive.newest_restore_point),
         external_addresses: reported.external_addresses,
         service: hypercube.spec.service.kind,
         observed: reported.observed_generation.is_some()
@@ -148,6 +151,7 @@ fn render(status: &K8sStatus) -> String {
             .push_str(&format!("├─ {total} slots, {under_replicated} under-replicated, {moving} moving\n")),
         None => text.push_str("├─ no slots yet\n"),
     }
+    text.extend(status.newest_restore_point.iter().map(|time| format!("├─ newest restore point: {time}\n")));
     text.push_str(&format!("├─ from outside the cluster: {}\n", external_access(status)));
     branch(&mut text, "peers", &peers(&status.peers), true);
     text

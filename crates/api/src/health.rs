@@ -38,7 +38,7 @@ pub enum FindingLevel {
 pub struct HealthFinding {
     /// A stable name, such as `disk-stalled`. The runbooks list them. Later versions may add more.
     pub cause: String,
-    /// `peers`, `links`, `disks`, `data`, `clocks` or `slots`.
+    /// `peers`, `links`, `disks`, `data`, `clocks`, `slots` or `archive`.
     pub check: String,
     /// How urgent it is.
     pub level: FindingLevel,

@@ -7,6 +7,7 @@
 pub mod access;
 pub mod accounts;
 pub mod admin;
+pub mod archive;
 pub mod cluster;
 pub mod cursor;
 pub mod cut;

@@ -123,6 +123,18 @@ pub const BLOCK: &str = "/v1/access/block";
 pub const UNBLOCK: &str = "/v1/access/unblock";
 /// Administration port: number of read replicas of a topic.
 pub const READ_REPLICAS: &str = "/v1/topics/{topic}/read-replicas";
+/// Both ports: the archive.
+pub const ARCHIVE: &str = "/v1/archive";
+/// Administration port: whether a peer can use a store.
+pub const ARCHIVE_CHECK: &str = "/v1/archive/check";
+/// Administration port: stops the archive.
+pub const ARCHIVE_DISABLE: &str = "/v1/archive/disable";
+/// Administration port: requests a restore point.
+pub const ARCHIVE_CHECKPOINT: &str = "/v1/archive/checkpoint";
+/// Administration port: ends the pauses of the archive.
+pub const ARCHIVE_RESUME: &str = "/v1/archive/resume";
+/// Administration port: creates a hypercube from an archive.
+pub const RESTORE: &str = "/v1/restore";
 /// Administration port: checks of all files.
 pub const SCRUB: &str = "/v1/scrub";
 /// Administration port: skips the lost messages of a topic.

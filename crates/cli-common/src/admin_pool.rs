@@ -37,6 +37,11 @@ impl AdminPool {
         Ok(Self { ports, timeout })
     }
 
+    /// The same ports, for requests that take this much longer.
+    pub fn waiting(&self, longer: Duration) -> Self {
+        Self { ports: self.ports.clone(), timeout: self.timeout + longer }
+    }
+
     /// Sends a request to one port after the other, until one succeeds or fails permanently. Ports of another
     /// hypercube are skipped.
     ///

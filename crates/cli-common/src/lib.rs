@@ -1,6 +1,7 @@
 //! Shared by all commands of `hcube`: connections to a hypercube, output, progress and exit codes.
 
 pub mod admin_pool;
+pub mod archive;
 pub mod connection;
 pub mod exit;
 pub mod next_step;

@@ -1,5 +1,7 @@
 //! Client of the administration port.
 
+mod archive;
+
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::accounts::{
     AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, UserList,
@@ -20,6 +22,8 @@ use crate::builder::ClientBuilder;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::ApiRequest;
+
+pub use archive::advance_restore;
 
 /// Result of [`Admin::add`].
 #[derive(Debug, Clone, PartialEq, Eq)]

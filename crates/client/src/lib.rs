@@ -56,7 +56,7 @@ mod watch;
 mod watched_file;
 
 pub use address::parse_endpoint;
-pub use admin::{AddedMember, Admin};
+pub use admin::{AddedMember, Admin, advance_restore};
 pub use builder::ClientBuilder;
 pub use client::{Client, CreatedGroup, CreatedTopic, LeasedBatch, Published, Pulled};
 pub use consumer::{Consumer, ConsumerBuilder, Transport};

@@ -17,11 +17,13 @@ pub const DEGRADED: &str = "Degraded";
 
 /// Clients can connect that only know the certificate authority from before a rotation.
 pub const PREVIOUS_CA_ACCEPTED: &str = "PreviousCAAccepted";
+/// The archive has a recent restore point. Only a Hypercube with an archive has this condition.
+pub const ARCHIVING: &str = "Archiving";
 
 /// All condition types, in the order of the status. Tools that use kstatus stop at the first of `Stalled` and
 /// `Reconciling` that is true, so `Stalled` comes first.
-pub const ALL: [&str; 7] =
-    [READY, STALLED, RECONCILING, DRAINING, REBALANCING, DEGRADED, PREVIOUS_CA_ACCEPTED];
+pub const ALL: [&str; 8] =
+    [READY, STALLED, RECONCILING, DRAINING, REBALANCING, DEGRADED, PREVIOUS_CA_ACCEPTED, ARCHIVING];
 
 /// A condition without its transition time.
 #[derive(Debug, Clone, PartialEq, Eq)]

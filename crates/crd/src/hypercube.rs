@@ -1,6 +1,7 @@
 //! The resource `Hypercube`: a cluster of peers.
 
 mod access;
+mod archive;
 mod pods;
 mod service;
 mod status;
@@ -15,7 +16,11 @@ pub use access::{
     AccessSettings, CertificatesListener, KafkaListeners, NamespaceQuota, PlaintextListener, PreviousCa,
     QuotaSettings, TlsSettings, TokenIssuer,
 };
-pub use pods::{NetworkPolicySettings, PodTemplate, PullSecret, Resources, Scheduling, SpreadPolicy};
+pub use archive::{ArchiveSpec, RestorePointsStatus, RestoreSpec, StoreAccessSpec};
+pub use pods::{
+    NetworkPolicySettings, PodTemplate, PullSecret, Resources, Scheduling, ServiceAccountSettings,
+    SpreadPolicy,
+};
 pub use service::{ServiceSettings, ServiceType, ends_in_number, host, host_and_port};
 pub use status::{
     HypercubeMember, HypercubeMemberState, HypercubeStatus, ManagedTopic, OrphanedTopic, RotationStatus,
@@ -68,6 +73,12 @@ pub use storage::{StorageSpec, WhenScaled};
         description = "Number of slots with fewer replicas than the replication factor"
     ),
     printcolumn(
+        name = "Restore-point",
+        type_ = "date",
+        json_path = ".status.archive.newestRestorePoint",
+        description = "Age of the newest restore point in the archive"
+    ),
+    printcolumn(
         name = "Reason",
         type_ = "string",
         json_path = r#".status.conditions[?(@.type=="Ready")].reason"#,
@@ -116,6 +127,10 @@ pub use storage::{StorageSpec, WhenScaled};
 #[x_kube(
     validation = Rule::new("self.replicas >= self.replicationFactor")
         .message("replicas must be at least replicationFactor (3 by default), as each replica needs its own peer"),
+    validation = Rule::new("!has(self.restore) || has(self.restore.url) || has(self.archive)")
+        .message("restore requires archive, which it takes over, or restore.url, which it only reads"),
+    validation = Rule::new("!has(self.restore) || has(self.restore.url) || !has(self.restore.topics)")
+        .message("restore.topics requires restore.url, because a part of an archive cannot continue it"),
     validation = Rule::new("!has(self.hosts) || self.hosts.all(host, \
         host.matches('^([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|[0-9A-Fa-f]*:[0-9A-Fa-f:.]*)$'))")
         .message("hosts must be host names or IP addresses without ports, such as hcube.example.org or 192.0.2.7")
@@ -193,6 +208,16 @@ pub struct HypercubeSpec {
     /// TLS certificates for clients.
     #[serde(default)]
     pub tls: TlsSettings,
+    /// Continuous backup in an object store. Removing this field, or the Hypercube, keeps the objects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveSpec>,
+    /// Fills a new hypercube from an archive, whose number of slots it gets. `{}` restores the newest point of `archive`, and
+    /// continues that archive. It has no effect on a hypercube that exists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreSpec>,
+    /// ServiceAccount of the peers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account: Option<ServiceAccountSettings>,
     /// What happens to the volumes when the Hypercube is deleted. Retain keeps them, and a new Hypercube with the same
     /// name continues with all messages. Delete removes them.
     #[serde(default)]

@@ -58,6 +58,8 @@ fn valid_hypercubes_are_accepted() {
         json!({"service": {"type": "NodePort", "externalAddress": "[2001:db8::7]:30080"}}),
         json!({"featureLevel": 1}),
         json!({"featureLevel": 7}),
+        json!({"archive": {"url": "s3://b/p", "secretName": "s"}, "restore": {}}),
+        json!({"restore": {"url": "s3://b/p", "secretName": "s", "topics": ["t"]}}),
     ] {
         let after = hypercube(valid);
         assert_eq!(validate::<Hypercube>(&after, None), [""; 0]);
@@ -69,6 +71,8 @@ fn valid_hypercubes_are_accepted() {
 fn invalid_hypercubes_are_rejected() {
     for (invalid, field) in [
         (json!({"replicas": 2}), "replicas"),
+        (json!({"restore": {}}), "restore"),
+        (json!({"archive": {"url": "s3://b/p"}, "restore": {"topics": ["t"]}}), "restore.topics"),
         (json!({"storage": {"size": "1Mi"}}), "storage.size"),
         (
             json!({"storage": {"size": "10Gi", "className": "slow", "storageClassName": "fast"}}),

@@ -230,3 +230,57 @@ pub const OLD_FEATURE_LEVEL: FindingCause = FindingCause {
     effect: "Peers do not report them to each other yet.",
     next_step: "update all peers, and do not hold the feature level",
 };
+
+pub const ARCHIVE_BEHIND: FindingCause = FindingCause {
+    name: "archive-behind",
+    check: "archive",
+    level: FindingLevel::Warning,
+    runbook: "hypercubearchivebehind",
+    effect: "A total loss would cost all later messages.",
+    next_step: "hcube archive status",
+};
+
+pub const ARCHIVE_FAILING: FindingCause = FindingCause {
+    name: "archive-failing",
+    check: "archive",
+    level: FindingLevel::Warning,
+    runbook: "hypercubearchivefailing",
+    effect: "Clients are not affected, but there are no new restore points.",
+    next_step: "hcube archive status",
+};
+
+pub const ARCHIVE_FENCED: FindingCause = FindingCause {
+    name: "archive-fenced",
+    check: "archive",
+    level: FindingLevel::Warning,
+    runbook: "hypercubearchivefailing",
+    effect: "This hypercube serves its clients, but has no backup any more.",
+    next_step: "stop one of the two hypercubes; if this one stays, run `hcube archive resume`, or enable another URL",
+};
+
+pub const ARCHIVE_DAMAGED: FindingCause = FindingCause {
+    name: "archive-damaged",
+    check: "archive",
+    level: FindingLevel::Warning,
+    runbook: "hypercubearchivefailing",
+    effect: "Some restore points are unusable. Messages that the peers still have are uploaded again.",
+    next_step: "remove lifecycle rules from the bucket, then run `hcube archive verify URL` and `hcube archive resume`",
+};
+
+pub const ARCHIVE_EMPTY: FindingCause = FindingCause {
+    name: "archive-empty",
+    check: "archive",
+    level: FindingLevel::Advice,
+    runbook: "hypercubearchivewaiting",
+    effect: "A total loss would cost all messages.",
+    next_step: "hcube archive status",
+};
+
+pub const ARCHIVE_PAUSED: FindingCause = FindingCause {
+    name: "archive-paused",
+    check: "archive",
+    level: FindingLevel::Advice,
+    runbook: "hypercubearchivewaiting",
+    effect: "More and more space is used.",
+    next_step: "hcube archive resume",
+};

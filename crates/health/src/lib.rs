@@ -2,6 +2,7 @@
 //!
 //! `hcube doctor`, the console, the operator's conditions and the metrics only show the result of [`assess`].
 
+mod archive;
 pub mod cause;
 mod disks;
 mod links;
@@ -12,11 +13,13 @@ mod tests;
 
 use std::cmp::Reverse;
 
+use hcube_api::archive::ArchiveOverview;
 use hcube_api::cluster::Cluster;
 use hcube_api::health::{ClusterHealth, HealthFinding};
 use hcube_api::label::Label;
 use hcube_core::feature;
 
+pub use archive::assess_archive;
 pub use report::{DataFacts, DiskFacts, LinkFact, LostOffsets, PeerFacts, ReportedFacts};
 
 /// The same as in the alert `HypercubeClockOff`.
@@ -25,13 +28,14 @@ const CLOCK_OFFSET_SECONDS_MAX: u64 = 10;
 const SLOT_AHEAD_SECONDS_MAX: u64 = 60;
 
 /// Finds the problems of a hypercube. `cluster` is the view of all members together.
-pub fn assess(cluster: &Cluster, reports: &ReportedFacts) -> ClusterHealth {
+pub fn assess(cluster: &Cluster, reports: &ReportedFacts, archive: &ArchiveOverview) -> ClusterHealth {
     let mut health = ClusterHealth::default();
     health.reporting = reports.keys().cloned().collect();
     links::check(cluster, reports, &mut health.findings);
     disks::check(reports, &mut health.findings);
     check_clocks(reports, &mut health.findings);
     slots::check(cluster, reports, &mut health);
+    health.findings.extend(assess_archive(archive));
     if cluster.feature_level < feature::HEALTH_REPORTS {
         let detail = format!(
             "links, slow disks and damage are not checked below feature level {}",

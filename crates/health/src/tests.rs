@@ -67,6 +67,10 @@ fn found(change: impl FnOnce(&mut [PeerFacts; 3])) -> String {
     causes(&assess(&cluster(), &(0..).map(label).zip(facts).collect()))
 }
 
+fn assess(cluster: &Cluster, reports: &ReportedFacts) -> ClusterHealth {
+    super::assess(cluster, reports, &ArchiveOverview::default())
+}
+
 #[test]
 fn a_link_is_down_if_both_ends_have_missed_it_for_long() {
     let link = |there, back, loses_packets| {

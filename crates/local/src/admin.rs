@@ -43,7 +43,7 @@ impl LocalAdmin {
         AdminPool::new(&self.at(admins), &self.token)
     }
 
-    fn client(&self, admin: SocketAddr) -> anyhow::Result<Admin> {
+    pub fn client(&self, admin: SocketAddr) -> anyhow::Result<Admin> {
         Ok(Admin::from_builder(self.at([admin]).builder()?, &self.token)?)
     }
 

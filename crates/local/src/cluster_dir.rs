@@ -270,6 +270,8 @@ impl ClusterDir {
         for vertex in state.cube().vertices() {
             self.remove_files(&state.file_name(vertex))?;
         }
+        // Only a link is ours. This fails for a directory, which the user has made.
+        let _ = fs::remove_file(self.dir.join(hcube_api::archive::CREDENTIALS_DIR));
         // Delete the state last: as long as it exists, an interrupted clean can be repeated.
         for name in
             ["cluster.secret", "token", "url", "ca.crt", "ca.key", "state.json", "members.lock", "lock"]

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use hcube_cli_common::admin_pool::AdminPool;
+use hcube_cli_common::archive::ArchiveUse;
 use hcube_cli_common::connection::Connection;
-use hcube_cli_common::output;
+use hcube_cli_common::output::{self, Output};
 use hcube_core::cube::Cube;
 use hcube_core::ids::{ClusterId, Vertex};
 use hcube_core::limits;
@@ -276,9 +277,14 @@ impl Fleet {
     /// Starts all peers that are not running, bootstraps a new hypercube, and waits until all peers are ready. On
     /// failure, stops the peers that it started.
     pub async fn up(&mut self) -> anyhow::Result<Vec<Started>> {
+        self.up_with(None).await
+    }
+
+    /// Like [`Fleet::up`]. A new hypercube first checks the archive, or is restored from it.
+    pub async fn up_with(&mut self, archive: Option<(&ArchiveUse, &Output)>) -> anyhow::Result<Vec<Started>> {
         let missing: Vec<Vertex> =
             self.cube().vertices().filter(|vertex| self.running(*vertex).is_none()).collect();
-        let started = self.start_missing(&missing).await;
+        let started = self.start_missing(&missing, archive).await;
         if started.is_err() {
             // Ignore errors of the cleanup; the first error is the cause.
             if self.relock().await.is_ok() {
@@ -352,11 +358,15 @@ impl Fleet {
         self.children.into_iter().map(|(vertex, child)| (cube.label(vertex), child)).collect()
     }
 
-    async fn start_missing(&mut self, missing: &[Vertex]) -> anyhow::Result<Vec<Started>> {
+    async fn start_missing(
+        &mut self,
+        missing: &[Vertex],
+        archive: Option<(&ArchiveUse, &Output)>,
+    ) -> anyhow::Result<Vec<Started>> {
         self.wait_for_former_peers(missing).await;
         self.spawn_all(missing)?;
         if !self.state.bootstrapped {
-            self.bootstrap().await?;
+            self.bootstrap(archive).await?;
         }
         self.release();
         let mut all: Vec<Vertex> = self.cube().vertices().collect();

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,7 @@ mod outage;
 mod proxy;
 mod readers;
 mod report;
+mod restore;
 mod schedule;
 mod transactions;
 
@@ -47,6 +49,7 @@ use nemesis::{FaultRecord, Nemesis};
 use proxy::Proxies;
 use readers::{ReadSampler, Subscription};
 use report::Report;
+use restore::RestoreCheck;
 use schedule::FaultKinds;
 use transactions::TransactionLoad;
 
@@ -80,11 +83,15 @@ pub async fn run(args: VerifyArgs, connection: &Connection, output: &Output) -> 
     let report = if connection.is_default {
         run_local(&args, kinds, seed, output).await?
     } else {
-        let is_local_only =
-            args.scale.is_some() || args.damage.is_some() || args.peers.is_some() || args.tls || args.kafka;
+        let is_local_only = args.scale.is_some()
+            || args.damage.is_some()
+            || args.peers.is_some()
+            || args.tls
+            || args.kafka
+            || args.restore;
         if kinds != FaultKinds::default() || is_local_only {
             bail!(
-                "faults, --scale, --peers, --tls and --kafka are only supported on a new local hypercube; remove --endpoint \
+                "faults, --scale, --peers, --tls, --kafka and --restore are only supported on a new local hypercube; remove --endpoint \
                  (HCUBE_ENDPOINT) and the Kubernetes options",
             );
         }
@@ -141,7 +148,7 @@ async fn run_local(
     let nemesis = Nemesis::new(fleet, proxies, min, output);
     let timeout = args.duration * 3 + EXTRA_TIME + Duration::from_secs(args.damage.unwrap_or(0).into());
     let finished = tokio::select! {
-        finished = run_faults(args, kinds, seed, &nemesis, output) => finished,
+        finished = run_faults(args, kinds, seed, &nemesis, dir.path(), output) => finished,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
         () = tokio::time::sleep(timeout) => Err(anyhow::anyhow!("timed out after {} s", timeout.as_secs())),
     };
@@ -168,9 +175,11 @@ async fn run_faults(
     kinds: FaultKinds,
     seed: u64,
     nemesis: &Nemesis<'_>,
+    dir: &Path,
     output: &Output,
 ) -> anyhow::Result<Report> {
     let connection = nemesis.connection().await;
+    let mut restore = if args.restore { Some(RestoreCheck::enable(dir).await?) } else { None };
     let workload = Workload::start(args, seed, &connection, nemesis.begun()).await?;
     let duration_ms = u64::try_from(args.duration.as_millis())?;
     let begun_ms = nemesis.now_ms();
@@ -213,10 +222,16 @@ async fn run_faults(
         )),
     }
     let connection = nemesis.connection().await;
-    Ok(workload
-        .finish(&nemesis.fault_records(), nemesis.problems(), &connection, output)
-        .await?
-        .with_damage(args.damage.map(|_| damage.counts)))
+    if let Some(restore) = &mut restore {
+        let transactional = workload.transactions.as_ref().map_or(&[][..], TransactionLoad::topics);
+        restore.choose_point(&workload.topics, transactional, output).await?;
+    }
+    let report = workload.finish(&nemesis.fault_records(), nemesis.problems(), &connection, output).await?;
+    let report = report.with_damage(args.damage.map(|_| damage.counts));
+    Ok(match restore {
+        Some(restore) => report.with_restore(restore.finish(nemesis, output).await),
+        None => report,
+    })
 }
 
 /// Runs the workload without faults on an existing hypercube.

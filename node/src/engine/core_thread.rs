@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 
+use super::archive_thread::ArchiveMessage;
 use super::clock::Clock;
 use super::deadline::DeadlineTimer;
 use super::io_throttle::IoThrottle;
@@ -44,6 +45,7 @@ pub(super) struct Outputs {
     pub compactions: Sender<hcube_broker::compaction::CompactionStep>,
     pub coordinator: Sender<Vec<CoordinatorInput>>,
     pub repairs: Sender<hcube_broker::damage::RepairJob>,
+    pub archive: Sender<ArchiveMessage>,
     pub links: Links,
     pub storage: Arc<Storage<RealDisk>>,
     pub throttle: Arc<IoThrottle>,
@@ -138,6 +140,7 @@ impl Core {
             self.outputs.metrics.threads.core.inc_by(busy.saturating_sub(counted).as_secs_f64());
             counted = busy;
         }
+        let _ended = self.outputs.archive.send(ArchiveMessage::Stop);
         // Queued after all writes, so that they complete before the log thread ends.
         self.outputs.log_job(LogJob::Stop);
     }
@@ -297,6 +300,7 @@ impl Core {
             // The thread only ends with the process.
             Action::Compact(step) => _ = outputs.compactions.send(step),
             Action::Repair(job) => _ = outputs.repairs.send(job),
+            Action::Archive(input) => _ = outputs.archive.send(ArchiveMessage::Peer(Box::new(input))),
             Action::RemoveFiles(files) => outputs.maintenance_job(MaintenanceJob::Remove(files)),
         }
     }

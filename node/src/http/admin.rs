@@ -1,6 +1,7 @@
 //! The administration port. Every request needs the administration token.
 
 mod access;
+mod archive;
 mod bootstrap;
 mod join;
 mod members;
@@ -22,6 +23,7 @@ use super::context::{ConnectionContext, MatchedEndpoint, bearer};
 use super::error::ServeError;
 use super::record::RequestRecord;
 use super::response;
+use crate::config::Config;
 use crate::service::access::admission::not_administrator;
 use crate::service::access::caller::Caller;
 use members::AdminService;
@@ -92,13 +94,15 @@ async fn respond(
     let response = match endpoint.operation {
         OperationId::Identity => response::json(StatusCode::OK, &bootstrap::identity(service)),
         OperationId::Bootstrap => bootstrap::bootstrap(service, &body().await?.bytes).await?,
+        OperationId::Restore => bootstrap::restore(service, &body().await?.bytes).await?,
+        OperationId::CheckArchive => archive::check(service.node.config(), &body().await?.bytes).await?,
         OperationId::Join => {
             let cluster = session.broker?.handle.cluster();
             join::join(service.node.config(), cluster, &body().await?.bytes).await?
         }
         _ => {
             let operations = AdminService { plan_cache: &service.plan_cache, broker: session.broker? };
-            dispatch(&operations, &endpoint, parts.uri.query(), body).await?
+            dispatch(&operations, service.node.config(), &endpoint, parts.uri.query(), body).await?
         }
     };
     Ok(with_resources(response, client, session.resources, parts.method.is_safe())?)
@@ -106,6 +110,7 @@ async fn respond(
 
 async fn dispatch(
     service: &AdminService<'_>,
+    config: &Config,
     endpoint: &MatchedEndpoint,
     query: Option<&str>,
     body: impl AsyncFnOnce() -> Result<ReceivedBody, ServeError>,
@@ -124,6 +129,11 @@ async fn dispatch(
         OperationId::SkipLost => {
             service.skip_lost(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
         }
+        OperationId::InspectArchive => Ok(service.describe_archive()),
+        OperationId::EnableArchive => service.enable_archive(config, &body().await?.bytes).await,
+        OperationId::DisableArchive => service.disable_archive(&body().await?.bytes).await,
+        OperationId::RequestCheckpoint => service.request_checkpoint(&body().await?.bytes).await,
+        OperationId::ResumeArchive => service.resume_archive(&body().await?.bytes).await,
         OperationId::AlterCluster => service.alter(&body().await?.bytes).await,
         OperationId::SetReadReplicas => {
             let name = endpoint.names.first().ok_or_else(not_found)?;

@@ -29,7 +29,7 @@ use crate::service::access::caller::Caller;
 use crate::service::access::token_use;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::ready::{self, check_member};
-use crate::service::scrape;
+use crate::service::{archive, scrape};
 
 /// Size of a form with a token, which is read before its sender is known.
 const FORM_BYTES_MAX: usize = 16 << 10;
@@ -290,6 +290,7 @@ async fn dispatch(
         }
         OperationId::MeasureLoad => Ok(usage::respond(broker, &super::load::measure(broker).boxed().await)),
         OperationId::AssessHealth => cluster::assess(context.service, broker).boxed().await,
+        OperationId::DescribeArchive => Ok(usage::respond(broker, &archive::overview(broker))),
         OperationId::ListDisks => Ok(usage::disks(broker).boxed().await),
         OperationId::PlanCluster => {
             cluster::plan(plan_cache, broker, context.parts.uri.query()).boxed().await

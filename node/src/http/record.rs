@@ -99,6 +99,8 @@ fn is_audited(operation: OperationId, method: &Method) -> bool {
             | OperationId::RemovePublisher
             | OperationId::PullGroup
             | OperationId::AcknowledgeGroup
+            // It is polled, and logs its steps itself.
+            | OperationId::Restore
     );
     !method.is_safe() && !is_frequent
 }

@@ -9,9 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::series::GaugeSeries;
-
-type OptionalGauge = GaugeSeries<[(&'static str, &'static str); 0]>;
+use super::series::{GaugeSeries, OptionalGauge};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 struct PartitionLabels {

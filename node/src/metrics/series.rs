@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 pub(super) type GaugeSeries<L> = LabelledValues<L, false>;
+pub(super) type OptionalGauge = GaugeSeries<[(&'static str, &'static str); 0]>;
 pub(super) type CounterSeries<L> = LabelledValues<L, true>;
 
 /// Without a series, the value is unknown.

@@ -9,13 +9,14 @@ use super::access::caller::Caller;
 use super::broker::BrokerClient;
 use super::cluster::health;
 use super::cluster::member_status::MemberStates;
-use super::{Service, groups};
+use super::{Service, archive, groups};
 use crate::Handle;
 
 pub(crate) async fn update_metrics(service: &Service, handle: &Handle) {
     let metrics = service.node.metrics();
     let broker =
         BrokerClient::new(handle.clone(), service.config.timeout_ms, Arc::new(Caller::administrator()));
+    metrics.archive.update(&archive::overview(&broker));
     let (cluster, topics, ()) = tokio::join!(
         update_cluster(service, &broker),
         broker.request(ask::NodeTopics { node: handle.node() }),

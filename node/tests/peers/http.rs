@@ -27,6 +27,7 @@ mod peer;
 mod ports;
 mod publish_streams;
 mod refusals;
+mod restore;
 mod scenarios;
 mod slow_clients;
 mod streams;

@@ -101,6 +101,7 @@ fn match_label(key: &str, value: &str) -> Option<LabelSelector> {
 }
 
 /// Allows traffic between peers, from the operator to the administration port, and from clients to the client port.
+/// Outgoing connections are not restricted, because a rule cannot name the host of an object store.
 pub(super) fn policy(input: BuildInput<'_>) -> Option<NetworkPolicy> {
     let policy = &input.spec.network_policy;
     if !policy.enabled {

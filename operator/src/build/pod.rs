@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::json;
 
+use super::archive::StoreVolumes;
 use super::volumes::{self, CERTIFICATE_PATH, SECRETS_PATH, USERS_CA_PATH};
 use super::{BuildInput, selector};
 use crate::names::{
@@ -48,6 +49,10 @@ pub(super) fn template(input: BuildInput<'_>) -> PodTemplateSpec {
     let mut annotations = template.annotations.clone();
     annotations.insert(SECRETS_ANNOTATION.to_owned(), input.secrets_version.to_owned());
     annotations.insert("kubectl.kubernetes.io/default-container".to_owned(), "hcube".to_owned());
+    if let Some(account) = &input.spec.service_account {
+        // Cloud providers give an identity only to new pods.
+        annotations.insert("hcube.dev/service-account".to_owned(), json!(account.annotations).to_string());
+    }
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(labels),
@@ -265,6 +270,7 @@ fn environment(input: BuildInput<'_>) -> Vec<EnvVar> {
     if let Some(level) = input.feature_level {
         variables.push(variable(FEATURE_LEVEL_ENV, level.to_string()));
     }
+    variables.extend(StoreVolumes::of(input.spec).variables);
     if has_little_memory(&input.spec.resources) {
         variables.extend(MALLOC.map(|(name, value)| variable(name, value.to_owned())));
     }

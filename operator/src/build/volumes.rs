@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::BuildInput;
+use super::archive::StoreVolumes;
 use crate::secrets;
 
 pub(super) const SECRETS_PATH: &str = "/secrets";
@@ -42,6 +43,7 @@ pub(super) fn volumes(input: BuildInput<'_>) -> Vec<Volume> {
         }),
         ..Volume::default()
     }));
+    volumes.extend(StoreVolumes::of(input.spec).volumes);
     volumes
 }
 
@@ -61,6 +63,7 @@ pub(super) fn mounts(input: BuildInput<'_>) -> Vec<VolumeMount> {
         mounts.push(read_only("certificate", CERTIFICATE_PATH));
     }
     mounts.extend(input.spec.access.users_ca_secret().map(|_| read_only("users-ca", USERS_CA_PATH)));
+    mounts.extend(StoreVolumes::of(input.spec).mounts);
     mounts
 }
 

@@ -18,6 +18,17 @@ pub(crate) fn action(action: &PlanAction, names: &ObjectNames) -> (&'static str,
             let peers = counted(members.len(), "peer", "peers");
             ("Bootstrapped", format!("bootstrapped hypercube {cluster} with {peers}"))
         }
+        PlanAction::Restore { cluster, members } => {
+            let peers = counted(members.len(), "peer", "peers");
+            (
+                "Restored",
+                format!("restored the archive as hypercube {cluster} with {peers}; restart all clients"),
+            )
+        }
+        PlanAction::EnableArchive(archive) => {
+            ("ArchiveSet", format!("set the archive to {}", archive.store.url))
+        }
+        PlanAction::DisableArchive => ("ArchiveDisabled", "disabled the archive; its objects stay".into()),
         PlanAction::MarkBootstrapped => {
             ("Bootstrapped", "the peers report that the hypercube is already bootstrapped".into())
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hcube_api::admin::{AddMember, Bootstrap};
+use hcube_api::admin::{AddMember, Bootstrap, BootstrapMember};
 use hcube_core::ids::{ClusterId, NodeId, Vertex};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -11,6 +11,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, PropagationPolicy};
 use serde_json::{Value, json};
 
 use super::apply::{ignore_gone, with_uid};
+use super::archive;
 use crate::context::Context;
 use crate::error::Error;
 use crate::names::{FIELD_MANAGER, JOINED_ANNOTATION, ObjectNames, RETIRED_ANNOTATION};
@@ -47,13 +48,23 @@ pub(super) async fn run(
             record.bootstrapped = true;
             Ok(())
         }
-        PlanAction::Bootstrap { .. } => {
+        PlanAction::Restore { cluster, members } => {
+            archive::restore(context, input, peers, bootstrap(input, *cluster, members)).await?;
+            record.bootstrapped = true;
+            Ok(())
+        }
+        PlanAction::EnableArchive(settings) => {
+            archive::send(context, peers, &MemberChange::EnableArchive(settings.clone())).await
+        }
+        PlanAction::Bootstrap { cluster, .. } => {
+            archive::check_unused(context, input, peers, *cluster).await?;
             change_members(context, input, peers, action).await?;
             record.bootstrapped = true;
             Ok(())
         }
         PlanAction::SetReplication { .. }
         | PlanAction::SetBalancing { .. }
+        | PlanAction::DisableArchive
         | PlanAction::Drain { .. }
         | PlanAction::CancelDrain { .. } => change_members(context, input, peers, action).await,
         PlanAction::Add { ordinal, .. } => {
@@ -122,12 +133,10 @@ fn member_change(input: PlanInput<'_>, action: &PlanAction) -> Option<MemberChan
         BootstrapPhase::InProgress(cluster) | BootstrapPhase::Done(cluster) => cluster,
     };
     Some(match action {
-        PlanAction::Bootstrap { cluster, members } => MemberChange::Bootstrap(Bootstrap {
-            cluster_id: *cluster,
-            slots: input.spec.slots,
-            replication: input.spec.replication_factor,
-            founders: members.clone(),
-        }),
+        PlanAction::Bootstrap { cluster, members } => {
+            MemberChange::Bootstrap(bootstrap(input, *cluster, members))
+        }
+        PlanAction::DisableArchive => MemberChange::DisableArchive(cluster),
         PlanAction::SetBalancing { enabled } => MemberChange::SetBalancing(cluster, *enabled),
         PlanAction::SetReplication { replication } => MemberChange::SetReplication(cluster, *replication),
         PlanAction::Add { ordinal, incarnation, zone, replaces } => MemberChange::Add(AddMember {
@@ -144,6 +153,15 @@ fn member_change(input: PlanInput<'_>, action: &PlanAction) -> Option<MemberChan
         PlanAction::Remove { node, .. } => MemberChange::Remove(*node, cluster),
         _ => return None,
     })
+}
+
+fn bootstrap(input: PlanInput<'_>, cluster_id: ClusterId, members: &[BootstrapMember]) -> Bootstrap {
+    Bootstrap {
+        cluster_id,
+        slots: input.spec.slots,
+        replication: input.spec.replication_factor,
+        founders: members.to_vec(),
+    }
 }
 
 async fn keep_claim(context: &Context, names: &ObjectNames, ordinal: u16) -> Result<(), Error> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_api::admin::{MemberStatus, Members, PeerIdentity, PodDiagnosis};
+use hcube_api::archive::ArchiveOverview;
 use hcube_api::cluster::{Cluster, SlotPlacement};
 use hcube_api::health::ClusterHealth;
 use hcube_api::load::Balancing;
@@ -112,6 +113,8 @@ pub struct ObservedCluster {
     pub balancing: Option<Balancing>,
     /// Also `None` if it is unknown, and below the feature level that it needs.
     pub health: Option<ClusterHealth>,
+    /// Likewise.
+    pub archive: Option<ArchiveOverview>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

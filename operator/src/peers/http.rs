@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use hcube_api::Code;
 use hcube_api::accounts::PolicyDefinition;
 use hcube_api::admin::{Members, PeerIdentity, PodDiagnosis};
+use hcube_api::archive::{ArchiveOverview, RestoreReport, StartRestore};
 use hcube_api::cluster::Cluster;
 use hcube_api::groups::GroupDescription;
 use hcube_api::health::ClusterHealth;
@@ -26,6 +27,8 @@ use crate::names::{ADMIN_PORT, CLIENT_PORT};
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for changes and requests about topics. A change may still complete later; the next reconcile observes it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A hypercube tries a store for 20 s before it names the peer that cannot use it.
+const ENABLE_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HttpPeerClient;
@@ -64,13 +67,28 @@ impl PeerClient for HttpPeerClient {
         with_admin(peer, READ_TIMEOUT, |admin| async move { admin.balancing().await }.boxed()).boxed()
     }
 
+    fn archive<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ArchiveOverview, Error>> {
+        with_admin(peer, READ_TIMEOUT, |admin| async move { admin.archive().await }.boxed()).boxed()
+    }
+
+    fn restore<'a>(
+        &'a self,
+        peer: &'a PeerEndpoint,
+        request: &'a StartRestore,
+    ) -> BoxFuture<'a, Result<RestoreReport, Error>> {
+        with_admin(peer, CHANGE_TIMEOUT, move |admin| async move { admin.restore(request).await }.boxed())
+            .boxed()
+    }
+
     fn change_members<'a>(
         &'a self,
         peer: &'a PeerEndpoint,
         change: &'a MemberChange,
     ) -> BoxFuture<'a, Result<(), Error>> {
         let send = move |admin| async move { send_member_change(&admin, change).await }.boxed();
-        with_admin(peer, CHANGE_TIMEOUT, send).boxed()
+        let timeout =
+            if matches!(change, MemberChange::EnableArchive(_)) { ENABLE_TIMEOUT } else { CHANGE_TIMEOUT };
+        with_admin(peer, timeout, send).boxed()
     }
 
     fn topics<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Vec<TopicSummary>, Error>> {
@@ -152,6 +170,9 @@ impl PeerClient for HttpPeerClient {
 async fn send_member_change(admin: &Admin, change: &MemberChange) -> Result<(), Error> {
     match change {
         MemberChange::Bootstrap(bootstrap) => admin.bootstrap(bootstrap).await.map(drop),
+        MemberChange::CheckArchive(archive) => admin.check_archive(archive).await,
+        MemberChange::EnableArchive(archive) => admin.enable_archive(archive).await.map(drop),
+        MemberChange::DisableArchive(cluster) => admin.disable_archive(*cluster).await.map(drop),
         MemberChange::Add(add) => admin.add(add).await.map(drop),
         MemberChange::Drain(node, cluster) => admin.drain(*node, *cluster).await.map(drop),
         MemberChange::CancelDrain(node, cluster) => admin.cancel_drain(*node, *cluster).await.map(drop),

@@ -1,6 +1,7 @@
 //! The actions and notices of a plan.
 
 use hcube_api::admin::BootstrapMember;
+use hcube_api::archive::PutArchive;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId};
 use hcube_crd::Amount;
 
@@ -20,6 +21,11 @@ pub enum PlanAction {
         cluster: ClusterId,
         members: Vec<BootstrapMember>,
     },
+    /// Create the cluster from an archive. It takes several reconciles.
+    Restore {
+        cluster: ClusterId,
+        members: Vec<BootstrapMember>,
+    },
     /// Record that the cluster exists.
     MarkBootstrapped,
     SetReplication {
@@ -28,6 +34,9 @@ pub enum PlanAction {
     SetBalancing {
         enabled: bool,
     },
+    /// Enable the archive, or change its settings.
+    EnableArchive(PutArchive),
+    DisableArchive,
     /// Add a peer to the cluster.
     Add {
         ordinal: u16,

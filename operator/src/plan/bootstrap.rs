@@ -55,7 +55,10 @@ pub(super) fn bootstrap(input: PlanInput<'_>, cluster: ClusterId, plan: &mut Rec
         })
     };
     let members = (0..peers).filter_map(member).collect();
-    plan.act(PlanAction::Bootstrap { cluster, members });
+    plan.act(match input.spec.restore {
+        Some(_) => PlanAction::Restore { cluster, members },
+        None => PlanAction::Bootstrap { cluster, members },
+    });
 }
 
 /// Handles a bootstrapped cluster of which no peer returned a view.
@@ -75,7 +78,7 @@ pub(super) fn without_view(input: PlanInput<'_>, cluster: ClusterId, plan: &mut 
             "VolumesLost",
             format!(
                 "all volumes are empty, so the messages of hypercube {cluster} are lost. Restore the volumes. To start \
-                 again without them, run {} and apply the resource again",
+                 again without them, or from an archive with spec.restore, run {} and apply the resource again",
                 input.kubectl(&format!("delete hypercube {}", input.names.name))
             ),
         );

@@ -45,7 +45,7 @@ fn check_cluster_settings(input: PlanInput<'_>, view: &ObservedCluster, plan: &m
         plan.act(PlanAction::SetBalancing { enabled });
     }
     let slots = view.cluster.slots.len();
-    if slots != usize::from(input.spec.slots) {
+    if slots != usize::from(input.spec.slots) && input.spec.restore.is_none() {
         let name = &input.names.name;
         let restore = format!(r#"patch hypercube {name} --type=merge -p '{{"spec":{{"slots":{slots}}}}}'"#);
         plan.stall(

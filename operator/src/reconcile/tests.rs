@@ -1,6 +1,7 @@
 //! Reconciles against a fake API server and fake peers.
 
 mod access;
+mod archive;
 mod feature_level;
 pub(crate) mod fixture;
 mod operations;

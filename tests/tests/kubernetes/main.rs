@@ -3,6 +3,7 @@
 //! Ignored tests take long; `tests/run --all` includes them.
 
 mod apply;
+mod archive;
 mod authentication;
 mod bench;
 mod deletion;

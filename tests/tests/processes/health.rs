@@ -39,6 +39,8 @@ table! {
         => ["messages-lost", "damage-repaired 0"], ["MessagesLost topic='t',partition='0'", "DamageFound"];
     local_last_log_damaged: files::damage_last_log
         => ["log-lost 0", "no-leader"], ["LogLost", "GroupsWithoutLeader", "DamageFound"];
+    local_archive_unmounted: files::unmount_archive
+        => ["archive-failing"], ["ArchiveFailing"];
     network_disk_hangs: network::inject(PeerFault::DiskHangs)
         => ["disk-stalled 000"], ["DiskStalled peer='000'"];
     network_disk_slow: network::inject(PeerFault::DiskSlow)

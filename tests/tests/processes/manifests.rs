@@ -89,6 +89,7 @@ fn metrics_of_peers() -> Vec<RegisteredMetric> {
         ("node/src/metrics.rs", "hcube"),
         ("node/src/metrics/health.rs", "hcube"),
         ("node/src/metrics/disk.rs", "hcube"),
+        ("node/src/metrics/archive.rs", "hcube"),
         ("node/src/metrics/topics.rs", "hcube"),
         ("node/src/metrics/compaction.rs", "hcube"),
         ("node/src/metrics/threads.rs", "hcube"),

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const MARK: &str = "<!-- tested on one machine -->";
 
 /// A command that runs a peer. The peer ends with it.
-struct Terminal(Child);
+pub struct Terminal(Child);
 
 impl Drop for Terminal {
     fn drop(&mut self) {
@@ -21,7 +21,7 @@ impl Drop for Terminal {
 }
 
 /// The command of a line such as `NAME=VALUE hcube WORD... # comment`.
-fn command(line: &str, dir: &Path) -> Command {
+pub fn command(line: &str, dir: &Path) -> Command {
     let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
     let at = words.iter().position(|word| *word == "hcube").expect("each line runs hcube");
     let mut command = program::command(&words[at + 1..]);
@@ -30,7 +30,7 @@ fn command(line: &str, dir: &Path) -> Command {
 }
 
 /// Starts a server and waits until its command only supervises the peer. Returns stdout as well.
-fn start(line: &str, dir: &Path) -> (Terminal, String) {
+pub fn start(line: &str, dir: &Path) -> (Terminal, String) {
     let (stdout, stderr) =
         (dir.join("stdout"), dir.join(format!("stderr-{}", fs::read_dir(dir).into_iter().flatten().count())));
     let create = |path| Stdio::from(File::create(path).expect("the directory is writable"));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hcube_api::archive::ArchiveOverview;
 use hcube_api::cluster::{Cluster, MemberState, MemberSummary};
 use hcube_api::health::{ClusterHealth, FindingLevel, HealthFinding};
 use hcube_api::label::Label;
@@ -14,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Finding;
 use crate::cluster::peer_at;
+use crate::rough_time::about;
 
 /// Timeout for each member.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,13 +25,15 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(8);
 const SECOND_LOOK: Duration = Duration::from_secs(1);
 
 /// Each check, with its text if it has found nothing.
-const CHECKS: [(&str, &str); 6] = [
+const CHECKS: [(&str, &str); 7] = [
     ("peers", "no peer is down or cut off"),
     ("links", "no link is broken or loses packets"),
     ("clocks", "the clocks agree"),
     ("disks", "no disk is known to be slow or almost full"),
     ("data", "no damage is known"),
     ("slots", "all slots have a leader and all their replicas"),
+    // Most hypercubes have none.
+    ("archive", ""),
 ];
 
 /// A member that this machine reaches.
@@ -67,6 +71,14 @@ pub async fn check(client: Client, stopped: &[String]) -> (Vec<Finding>, Client)
     let mut findings = vec![versions(&members, env!("CARGO_PKG_VERSION"))];
     findings.extend(out_of_reach(&cluster, &health, &running(&members)));
     findings.extend(show(&cluster, &health, stopped));
+    if findings.iter().all(|finding| finding.check != "archive")
+        && let Ok(ArchiveOverview { age_ms: Some(age_ms), .. }) = client.archive().await
+    {
+        findings.push(Finding::good(
+            "archive",
+            format!("the newest restore point is {} old", about(age_ms / 1000)),
+        ));
+    }
     let is_named = |peer: &Label| health.findings.iter().any(|finding| finding.peers.contains(peer));
     let has_named = running(&members).iter().any(is_named);
     let well = members.into_iter().find(|member| has_named && !is_named(&member.view.reported_by));
@@ -122,7 +134,7 @@ async fn assess_old_peers(cluster: &Cluster, members: &[Responding]) -> ClusterH
         Some((summary.label.clone(), facts))
     };
     let reports = join_all(cluster.members.iter().map(report)).await;
-    hcube_health::assess(cluster, &reports.into_iter().flatten().collect())
+    hcube_health::assess(cluster, &reports.into_iter().flatten().collect(), &ArchiveOverview::default())
 }
 
 fn facts_of(metrics: &str) -> PeerFacts {
@@ -166,7 +178,7 @@ fn show(cluster: &Cluster, health: &ClusterHealth, stopped: &[String]) -> Vec<Fi
         let found: Vec<_> = health.findings.iter().filter(|finding| check_of(finding) == check).collect();
         let is_checked =
             cluster.feature_level >= feature::HEALTH_REPORTS || !["links", "data"].contains(&check);
-        if found.is_empty() && is_checked {
+        if found.is_empty() && is_checked && !good.is_empty() {
             lines.push(Finding::good(check, format!("{good}{scope}")));
         }
         lines.extend(
@@ -218,7 +230,11 @@ mod tests {
 
     /// Only peer 0 reports.
     fn health(metrics: &str) -> ClusterHealth {
-        hcube_health::assess(&cluster(), &[(cluster().members[0].label.clone(), facts_of(metrics))].into())
+        hcube_health::assess(
+            &cluster(),
+            &[(cluster().members[0].label.clone(), facts_of(metrics))].into(),
+            &ArchiveOverview::default(),
+        )
     }
 
     fn find(cause: &str, metrics: &str, stopped: &[String]) -> Option<Finding> {

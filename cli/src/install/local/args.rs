@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::archive::args::NewArchiveArgs;
+
 /// Highest base port that leaves room for 64 ports of each of the three kinds.
 const BASE_PORT_MAX: i64 = 65_535 - 264;
 
@@ -109,7 +111,7 @@ pub struct UpArgs {
     #[arg(long, alias = "nodes", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub peers: Option<u16>,
     /// Number of replicated logs that the partitions share: a power of two [default: 64, or as before]
-    #[arg(long, value_name = "S", value_parser = parse_slots)]
+    #[arg(long, value_name = "S", value_parser = parse_slots, conflicts_with = "restore")]
     pub slots: Option<u16>,
     /// Replicas of every message: 1, 3, 5 or 7 [default: 3, or as before]
     #[arg(long, value_name = "R", value_parser = parse_replication)]
@@ -131,6 +133,8 @@ pub struct UpArgs {
     /// Keep running, and stop the peers on Ctrl-C
     #[arg(long)]
     pub foreground: bool,
+    #[command(flatten)]
+    pub archive: Box<NewArchiveArgs>,
 }
 
 impl UpArgs {

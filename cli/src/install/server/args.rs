@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hcube_cli_common::units::parse_duration;
 
+use crate::archive::args::NewArchiveArgs;
+
 /// Highest base port that leaves room for the two other ports.
 const BASE_PORT_MAX: i64 = 65_535 - 200;
 
@@ -104,6 +106,8 @@ pub struct InitArgs {
     pub peer: PeerArgs,
     #[command(flatten)]
     pub invitation: InvitationArgs,
+    #[command(flatten)]
+    pub archive: Box<NewArchiveArgs>,
 }
 
 /// Arguments of `hcube server join`.

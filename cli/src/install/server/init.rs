@@ -21,6 +21,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a hypercube with this server, or continues an interrupted run.
 pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
+    let usage = args.archive.usage()?;
     let files = ConfigDir::new(&args.peer.dir.config_dir);
     if !files.has(CLUSTER_ID) {
         let present = OwnPeer::load(&args.peer.dir.config_dir).ok();
@@ -36,21 +37,34 @@ pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
         }
     }
     let (cluster, peer, is_changed) = prepare(files, &args.peer)?;
+    args.archive.link_credentials(peer.files.dir())?;
     let (process, identity) = process::start(&peer, is_changed, args.peer.foreground, output).await?;
     match identity.cluster_id {
         Some(present) if present != cluster => bail!(
             "the data in {} belongs to hypercube {present}; use another --data-dir, or an empty one",
             peer.settings.data_dir().display()
         ),
+        Some(_) if args.archive.restore => bail!(
+            "this server has hypercube {cluster} already; continue with it without --restore, or take the server out with `hcube server leave`"
+        ),
         Some(_) => output.info(format_args!("this server has created hypercube {cluster} already")),
         None => {
-            create(&peer, &genesis(cluster, &peer.settings, &identity)?).await?;
+            let bootstrap = genesis(cluster, &peer.settings, &identity)?;
+            let is_restored = match &usage {
+                Some(usage) => usage.begin(&[peer.admin()?], &bootstrap, output).await?.is_some(),
+                None => false,
+            };
+            if !is_restored {
+                create(&peer, &bootstrap).await?;
+            }
             output.info(format_args!("hypercube {cluster} created"));
         }
     }
     peer.wait_ready(READY_TIMEOUT).await?;
     peer.write_url()?;
-    let servers = peer.admins(vec![peer.admin_url()?])?.call(async |admin| admin.members().await).await?;
+    let admins = peer.admins(vec![peer.admin_url()?])?;
+    args.archive.finish(&admins, cluster, output).await?;
+    let servers = admins.call(async |admin| admin.members().await).await?;
     output.info(redundancy::describe(servers.members.len(), REPLICATION_DEFAULT));
     invite::print(&peer, args.invitation, output).await?;
     process.supervise(&peer.files, output).await

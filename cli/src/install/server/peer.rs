@@ -44,6 +44,14 @@ impl OwnPeer {
         Connection { endpoints, ca_file, token_file, ..Connection::default() }
     }
 
+    /// Administration of this peer.
+    pub fn admin(&self) -> anyhow::Result<Admin> {
+        Ok(Admin::from_builder(
+            self.connect(vec![self.admin_url()?]).builder()?,
+            &read_token(&self.files.path(TOKEN))?,
+        )?)
+    }
+
     /// Administration through any of these ports.
     pub fn admins(&self, urls: Vec<String>) -> anyhow::Result<AdminPool> {
         AdminPool::new(&self.connect(urls), &read_token(&self.files.path(TOKEN))?)

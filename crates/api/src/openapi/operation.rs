@@ -163,6 +163,22 @@ pub enum OperationId {
     StartScrub,
     /// `POST /v1/topics/{topic}/skip-lost`
     SkipLost,
+    /// `GET /v1/archive` on the client port
+    DescribeArchive,
+    /// `GET /v1/archive` on the administration port
+    InspectArchive,
+    /// `PUT /v1/archive`
+    EnableArchive,
+    /// `POST /v1/archive/check`
+    CheckArchive,
+    /// `POST /v1/archive/disable`
+    DisableArchive,
+    /// `POST /v1/archive/checkpoint`
+    RequestCheckpoint,
+    /// `POST /v1/archive/resume`
+    ResumeArchive,
+    /// `POST /v1/restore`
+    Restore,
 }
 
 impl OperationId {
@@ -237,6 +253,14 @@ impl OperationId {
             Self::DescribeScrub => "describe-scrub",
             Self::StartScrub => "start-scrub",
             Self::SkipLost => "skip-lost",
+            Self::DescribeArchive => "describe-archive",
+            Self::InspectArchive => "inspect-archive",
+            Self::EnableArchive => "enable-archive",
+            Self::CheckArchive => "check-archive",
+            Self::DisableArchive => "disable-archive",
+            Self::RequestCheckpoint => "request-checkpoint",
+            Self::ResumeArchive => "resume-archive",
+            Self::Restore => "restore",
             Self::SetReadReplicas => "set-read-replicas",
             Self::ExchangeToken => "exchange-token",
             Self::CheckAccess => "check-access",

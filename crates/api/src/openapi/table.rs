@@ -16,6 +16,7 @@ use super::endpoint::{
 use super::operation::{Operation, OperationId};
 use crate::access::AccessDecision;
 use crate::accounts::{AccessStatus, UserList};
+use crate::archive::ArchiveOverview;
 use crate::cluster::{Cluster, Health, PartitionRoute, Plan};
 use crate::error::Code;
 use crate::health::ClusterHealth;
@@ -354,6 +355,11 @@ fn cluster() -> Vec<Route> {
             )],
             problems: vec![Code::NotReady],
             ..row(OperationId::MeasureLoad, Method::GET, paths::LOAD, "Show the load of peers and partitions")
+        },
+        Route {
+            responses: vec![json_response(200, "The restore points.", of::<ArchiveOverview>())],
+            problems: vec![Code::NotReady],
+            ..row(OperationId::DescribeArchive, Method::GET, paths::ARCHIVE, "Describe the archive")
         },
     ]
 }

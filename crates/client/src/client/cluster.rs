@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hcube_api::access::{AccessDecision, AccessQuery};
+use hcube_api::archive::ArchiveOverview;
 use hcube_api::cluster::{Cluster, ClusterQuery, Health, MemberState, PartitionRoute, Plan, PlanQuery};
 use hcube_api::health::ClusterHealth;
 use hcube_api::paths;
@@ -125,6 +126,14 @@ impl Client {
     /// `not-found` from peers of earlier versions; see [`Error`].
     pub async fn cluster_health(&self) -> Result<ClusterHealth, Error> {
         self.execute(&ApiRequest::get(paths::CLUSTER_HEALTH)).await?.json()
+    }
+
+    /// Returns the restore points of the archive.
+    ///
+    /// # Errors
+    /// `not-found` from peers of earlier versions; see [`Error`].
+    pub async fn archive(&self) -> Result<ArchiveOverview, Error> {
+        self.execute(&ApiRequest::get(paths::ARCHIVE)).await?.json()
     }
 
     /// Returns the disks of the peers. Below feature level 3, only that of the responding peer.

@@ -106,3 +106,11 @@ impl Default for NetworkPolicySettings {
 fn enabled_default() -> bool {
     true
 }
+
+/// The ServiceAccount of the peers.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceAccountSettings {
+    /// Annotations, such as the role for `archive.identity`. A change restarts the peers one at a time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+}

@@ -58,6 +58,9 @@ pub struct HypercubeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::storage::observed_size_schema")]
     pub storage_size: Option<Amount>,
+    /// Restore points of the archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<super::archive::RestorePointsStatus>,
     /// Progress of the secret rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_rotation: Option<RotationStatus>,
@@ -69,7 +72,7 @@ pub struct HypercubeStatus {
     /// set the annotation `hcube.dev/drop-orphans: ID,ID` on the Hypercube.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub orphaned_topics: Vec<OrphanedTopic>,
-    /// Conditions: Ready, Reconciling, Stalled, Draining, Rebalancing, Degraded and PreviousCAAccepted.
+    /// Conditions: Ready, Reconciling, Stalled, Draining, Rebalancing, Degraded, PreviousCAAccepted and, with an archive, Archiving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use hcube_api::admin::{Bootstrap, BootstrapMember, PeerIdentity};
+use hcube_cli_common::archive::ArchiveUse;
+use hcube_cli_common::output::Output;
 use hcube_core::ids::Vertex;
 
 use super::Fleet;
@@ -13,8 +15,12 @@ use crate::admin::LocalAdmin;
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Fleet {
+    pub fn is_bootstrapped(&self) -> bool {
+        self.state.bootstrapped
+    }
+
     /// Collects the identities of all peers, and bootstraps the hypercube.
-    pub(super) async fn bootstrap(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn bootstrap(&mut self, archive: Option<(&ArchiveUse, &Output)>) -> anyhow::Result<()> {
         let admin = self.admin()?;
         let mut members = Vec::new();
         for vertex in self.cube().vertices() {
@@ -33,8 +39,15 @@ impl Fleet {
             replication: self.state.replication,
             founders: members,
         };
-        let first = self.ports(Vertex(0)).admin;
-        admin.bootstrap(first, &bootstrap).await.context("cannot bootstrap the hypercube")?;
+        let ports: Vec<_> = self.cube().vertices().map(|vertex| self.ports(vertex).admin).collect();
+        let founders = || ports.iter().map(|port| admin.client(*port)).collect::<anyhow::Result<Vec<_>>>();
+        if let Some((archive, output)) = archive
+            && let Some(slots) = archive.begin(&founders()?, &bootstrap, output).await?
+        {
+            self.state.slots = slots;
+        } else {
+            admin.bootstrap(ports[0], &bootstrap).await.context("cannot bootstrap the hypercube")?;
+        }
         self.state.bootstrapped = true;
         self.files.store(&self.state)
     }

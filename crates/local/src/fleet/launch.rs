@@ -89,6 +89,10 @@ impl Fleet {
         for variable in ["HCUBE_PEER_ADDRESS", "HCUBE_ZONE", "HCUBE_TLS_DIR", "HCUBE_INSECURE"] {
             command.env_remove(variable);
         }
+        // The option --credentials wins.
+        if self.dir().join(hcube_api::archive::CREDENTIALS_DIR).is_symlink() {
+            command.env_remove("HCUBE_ARCHIVE_CREDENTIALS");
+        }
         // A separate process group: Ctrl-C at the terminal must only reach this command, which then stops its peers.
         command.process_group(0);
         command.spawn().with_context(|| format!("cannot start {}", program.display()))

@@ -45,6 +45,9 @@ pub struct VerifyArgs {
     /// Also write transactions, with --kafka those of Kafka too; look for aborted reads, lost and torn transactions, duplicates and stalled readers
     #[arg(long)]
     pub transactions: bool,
+    /// Keep an archive during the run; at the end, lose all peers, restore a point from under load, and compare its messages and transactions
+    #[arg(long)]
+    pub restore: bool,
     /// Messages per second, over all producers
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u32).range(10..=20_000))]
     pub rate: u32,

@@ -45,6 +45,8 @@ pub struct Report {
     transactions: Option<TransactionsReport>,
     /// `None` without `--damage`.
     damage: Option<InjuryCounts>,
+    /// Messages that were compared after the restore. `None` without `--restore`.
+    restored: Option<u64>,
     violations: Violations,
     /// Errors other than violated guarantees.
     problems: Vec<String>,
@@ -100,6 +102,7 @@ impl Report {
             compaction,
             transactions: None,
             damage: None,
+            restored: None,
             violations,
             problems,
             data_dir: None,
@@ -119,6 +122,17 @@ impl Report {
         Self { damage, ..self }
     }
 
+    pub fn with_restore(mut self, restored: anyhow::Result<u64>) -> Self {
+        match restored {
+            Ok(messages) => self.restored = Some(messages),
+            Err(error) => {
+                self.passed = false;
+                self.problems.push(format!("restore: {error:#}"));
+            }
+        }
+        self
+    }
+
     /// Sets the directory where data and logs were kept.
     pub fn set_data_dir(&mut self, dir: PathBuf) {
         self.data_dir = Some(dir);
@@ -135,6 +149,9 @@ impl Report {
         }
         if let Some(damage) = &self.damage {
             output.line(damage.to_string().as_bytes())?;
+        }
+        if let Some(messages) = self.restored {
+            output.line(format!("restore: {} messages at their offsets", grouped(messages)).as_bytes())?;
         }
         let counts = self.violations.counts().into_iter().filter(|(_, count)| *count > 0);
         for (name, count) in counts {

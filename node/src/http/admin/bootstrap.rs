@@ -1,6 +1,7 @@
 //! The identity of this peer, and the bootstrap of a new hypercube.
 
 use hcube_api::admin::{Bootstrap, Bootstrapped, PeerIdentity};
+use hcube_api::archive::{RestoreReport, RestoreStage, StartRestore};
 use hcube_api::{Code, Problem, json};
 use hcube_core::ids::NodeId;
 use hcube_core::meta::Meta;
@@ -48,6 +49,39 @@ pub(super) async fn bootstrap(service: &Service, body: &[u8]) -> Result<Response
     let node_ids = (1..).map(NodeId).take(requested.founders.len()).collect();
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     Ok(response::json(status, &Bootstrapped { cluster_id: handle.cluster(), node_ids, created }))
+}
+
+/// `POST /v1/restore`
+pub(super) async fn restore(service: &Service, body: &[u8]) -> Result<Response, Problem> {
+    let request: StartRestore = json::from_slice(body)?;
+    request.check()?;
+    super::archive::check_level(service.node.config().feature_level)?;
+    let Bootstrap { cluster_id, founders, .. } = &request.bootstrap;
+    let own = founders.iter().find(|founder| founder.incarnation == service.node.incarnation());
+    if own.is_none_or(|own| own.vertex.0 != 0 && (request.finish || request.plan.is_none())) {
+        return Err(Problem::invalid(
+            "only founders restore, and only the first one makes the plan and finishes",
+        ));
+    }
+    if let Some(report) = service.node.restore(request.clone()).await.map_err(|error| refusal(&error))? {
+        return Ok(response::json(StatusCode::OK, &report));
+    }
+    let meta = service.node.joined().await.meta();
+    if meta.cluster != *cluster_id {
+        return Err(refusal(
+            &MembershipError::OtherCluster { bound: meta.cluster, requested: *cluster_id }.into(),
+        ));
+    }
+    let source =
+        meta.archive.source.as_ref().filter(|source| source.location.url == request.selection.store.url);
+    let source = source.ok_or_else(|| {
+        Problem::new(Code::AlreadyBootstrapped, "this hypercube exists already; a restore needs a new one")
+    })?;
+    let mut report = RestoreReport::default();
+    report.stage = RestoreStage::Finished;
+    report.restore_point_ms = Some(source.point.time_ms);
+    report.slots = Some(meta.slots);
+    Ok(response::json(StatusCode::OK, &report))
 }
 
 /// Whether an existing hypercube was created by the same request. Its members and settings may have changed since. Addresses

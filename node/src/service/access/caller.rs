@@ -114,6 +114,11 @@ impl Caller {
         self.principal == Principal::Administrator
     }
 
+    /// Without authentication, each client may see everything.
+    pub fn sees_everything(&self) -> bool {
+        matches!(self.principal, Principal::Administrator | Principal::Anyone)
+    }
+
     pub fn is_user(&self) -> bool {
         matches!(self.principal, Principal::User(_))
     }

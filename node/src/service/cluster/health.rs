@@ -17,6 +17,7 @@ use super::plan_cache::PlanCache;
 use super::whole_view::{NodeReports, of_reports};
 use crate::linked_peers;
 use crate::service::access::caller::Caller;
+use crate::service::archive;
 use crate::service::broker::BrokerClient;
 
 pub(crate) async fn assess(
@@ -29,7 +30,7 @@ pub(crate) async fn assess(
     let all = reports.iter().filter_map(|(node, report)| {
         Some((view.label_of(*node)?, facts(&view, &broker.caller, *node, report)))
     });
-    Ok(hcube_health::assess(&cluster, &all.collect()))
+    Ok(hcube_health::assess(&cluster, &all.collect(), &archive::overview(broker)))
 }
 
 fn facts(view: &ClusterView, caller: &Caller, node: NodeId, report: &NodeReport) -> PeerFacts {

@@ -47,6 +47,7 @@ fn required(endpoint: &Route) -> Required {
         | Op::PlanCluster
         | Op::ListDisks
         | Op::AssessHealth
+        | Op::DescribeArchive
         | Op::MeasureLoad
         | Op::PublishAtomically
         | Op::ListTransactions
@@ -91,6 +92,13 @@ fn required(endpoint: &Route) -> Required {
         | Op::DescribeScrub
         | Op::StartScrub
         | Op::SkipLost
+        | Op::InspectArchive
+        | Op::EnableArchive
+        | Op::CheckArchive
+        | Op::DisableArchive
+        | Op::RequestCheckpoint
+        | Op::ResumeArchive
+        | Op::Restore
         | Op::SetReadReplicas
         | Op::DescribeBalancing
         | Op::SetBalancing

@@ -250,6 +250,7 @@ impl PlanScenario {
             majority_down: false,
         };
         self.observed.view = Some(ObservedCluster {
+            archive: None,
             balancing: None,
             health: None,
             members: Members {

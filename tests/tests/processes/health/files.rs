@@ -1,4 +1,4 @@
-//! Damaged files. Each test ends with a restart, because the advice after a repair lasts until then.
+//! Damaged and missing files. Each test of damage ends with a restart, because the advice after a repair lasts until then.
 
 use hcube_tests::LocalCluster;
 
@@ -45,5 +45,20 @@ pub fn damage_last_log(expected: Expected) {
     expected.around(&cluster.endpoints(), inject, |()| {
         let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
         restart(&cluster);
+    });
+}
+
+pub fn unmount_archive(expected: Expected) {
+    let cluster = cluster_with_messages(3);
+    let [archive, away] = ["archive", "away"].map(|name| cluster.dir().join(name));
+    // With this interval, the restore point stays recent on a slow machine.
+    let _ = administer(&cluster, &["archive", "enable", archive.to_str().unwrap(), "--interval", "10m"]).ok();
+    let inject = || {
+        std::fs::rename(&archive, &away).unwrap();
+        administer(&cluster, &["archive", "checkpoint", "--timeout", "1s"]).expect_code(1)
+    };
+    expected.around(&cluster.endpoints(), inject, |_| {
+        std::fs::rename(&away, &archive).unwrap();
+        let _ = administer(&cluster, &["archive", "checkpoint"]).ok();
     });
 }

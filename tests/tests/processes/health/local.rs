@@ -133,7 +133,8 @@ fn load_causes_no_finding_and_fills_the_dashboard() {
         vec!["ALERTS{alertstate='firing'}".into(), "hcube_group_lag_seconds > 0".into(), shows("Members", 3)];
     for (title, query) in panels() {
         let may_be_empty =
-            ["Findings", "Failed requests", "Oldest open transaction"].contains(&title.as_str());
+            ["Findings", "Failed requests", "Oldest open transaction", "Age of the restore point"]
+                .contains(&title.as_str());
         queries.push(if may_be_empty { format!("({query}) < 0") } else { format!("absent({query})") });
     }
     for variable in &dashboard()["templating"]["list"].as_array().unwrap()[1..] {

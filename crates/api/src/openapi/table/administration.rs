@@ -15,6 +15,7 @@ use crate::admin::{
     PeerIdentity, ReadReplicas, Recovered, Removed, ScrubStatus, ServerSecrets, SetReadReplicas, SkipLost,
     StartScrub, UnsafeRecover,
 };
+use crate::archive::{ArchiveOverview, PutArchive, RequestedCheckpoint, RestoreReport, StartRestore};
 use crate::cluster::Rebalance;
 use crate::error::Code;
 use crate::json::UuidSchema;
@@ -22,7 +23,7 @@ use crate::load::{Balancing, SetBalancing};
 use crate::{media, paths};
 
 pub(super) fn rows() -> Vec<Route> {
-    [bootstrap(), members(), cluster(), scrubs(), access()].concat()
+    [bootstrap(), members(), cluster(), scrubs(), archive(), access()].concat()
 }
 
 fn admin_row(operation: OperationId, method: Method, path: &'static str, summary: &'static str) -> Route {
@@ -270,6 +271,65 @@ fn scrubs() -> Vec<Route> {
                 paths::SKIP_LOST,
                 "Skip the lost messages of a partition",
             )
+        },
+    ]
+}
+
+fn archive() -> Vec<Route> {
+    use OperationId as Op;
+    let overview = || vec![response(200, "The archive.", of::<ArchiveOverview>())];
+    let change = |operation, path, body: SchemaOf, summary| Route {
+        request: json_body(body, false),
+        responses: overview(),
+        problems: problems(&[&CHANGE, &BODY, &ROUTING]),
+        ..admin_row(operation, Method::POST, path, summary)
+    };
+    vec![
+        Route {
+            responses: overview(),
+            problems: vec![Code::NotReady],
+            ..admin_row(Op::InspectArchive, Method::GET, paths::ARCHIVE, "Describe the archive")
+        },
+        Route {
+            method: Method::PUT,
+            ..change(Op::EnableArchive, paths::ARCHIVE, of::<PutArchive>(), "Enable or change the archive")
+        },
+        Route {
+            responses: vec![response(
+                200,
+                "The store is empty, and this peer can use it.",
+                of::<PutArchive>(),
+            )],
+            ..change(
+                Op::CheckArchive,
+                paths::ARCHIVE_CHECK,
+                of::<PutArchive>(),
+                "Check a store before a bootstrap",
+            )
+        },
+        change(
+            Op::DisableArchive,
+            paths::ARCHIVE_DISABLE,
+            of::<ClusterRef>(),
+            "Stop the archive, and keep its objects",
+        ),
+        Route {
+            responses: vec![response(200, "The checkpoint to wait for.", of::<RequestedCheckpoint>())],
+            ..change(
+                Op::RequestCheckpoint,
+                paths::ARCHIVE_CHECKPOINT,
+                of::<ClusterRef>(),
+                "Request a restore point",
+            )
+        },
+        change(Op::ResumeArchive, paths::ARCHIVE_RESUME, of::<ClusterRef>(), "End the pauses of the archive"),
+        Route {
+            responses: vec![response(200, "The progress of this peer.", of::<RestoreReport>())],
+            problems: problems(&[
+                &[Code::WrongCluster, Code::AlreadyBootstrapped, Code::NotReady, Code::Timeout],
+                &BODY,
+            ]),
+            ..change(Op::Restore, paths::RESTORE, of::<StartRestore>(), "Create a hypercube from an archive")
         },
     ]
 }

@@ -1,0 +1,66 @@
+//! The archive in `hcube local up` and `hcube server init`.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use hcube_api::archive::{ArchiveSchedule, CREDENTIALS_DIR, RestoreSelection};
+use hcube_cli_common::admin_pool::AdminPool;
+use hcube_cli_common::archive::{self, ArchiveUse, FAILING_MAX};
+use hcube_cli_common::output::Output;
+use hcube_core::ids::ClusterId;
+
+use super::args::NewArchiveArgs;
+
+impl NewArchiveArgs {
+    pub fn usage(&self) -> anyhow::Result<Option<ArchiveUse>> {
+        let Some(url) = &self.archive else { return Ok(None) };
+        let store = self.store.address(url)?;
+        let schedule = ArchiveSchedule::default().with(self.schedule.interval, self.schedule.window);
+        schedule.check().map_err(|problem| anyhow!("--{}", problem.detail))?;
+        if !self.restore {
+            return Ok(Some(ArchiveUse::Write(store, schedule)));
+        }
+        let mut selection = RestoreSelection::new(store);
+        selection.take_over = (!self.read_only && self.topics.is_empty()).then_some(schedule);
+        selection.at_ms = self.at;
+        selection.topics.clone_from(&self.topics);
+        Ok(Some(ArchiveUse::Restore(selection)))
+    }
+
+    /// Links the credentials into the directory with the secret of the peers.
+    pub fn link_credentials(&self, dir: &Path) -> anyhow::Result<()> {
+        let Some(given) = &self.credentials else { return Ok(()) };
+        let target = fs::canonicalize(given).with_context(|| format!("cannot open {}", given.display()))?;
+        ensure!(
+            target.is_dir(),
+            "--credentials must be a directory with a file for each value, such as AWS_ACCESS_KEY_ID"
+        );
+        let link = dir.join(CREDENTIALS_DIR);
+        if fs::canonicalize(&link).is_ok_and(|present| present == target) {
+            return Ok(());
+        }
+        if link.is_symlink() {
+            fs::remove_file(&link)?;
+        }
+        let linked = std::os::unix::fs::symlink(std::path::absolute(given)?, &link);
+        linked.with_context(|| format!("cannot create the link {}", link.display()))
+    }
+
+    /// Enables the archive of a hypercube that is ready. A takeover has done that already.
+    pub async fn finish(
+        &self,
+        admins: &AdminPool,
+        cluster: ClusterId,
+        output: &Output,
+    ) -> anyhow::Result<()> {
+        let Some(ArchiveUse::Write(store, _)) = self.usage()? else { return Ok(()) };
+        let enabled =
+            archive::enable(admins, cluster, store.clone(), self.schedule.interval, self.schedule.window)
+                .await;
+        enabled.context("the hypercube runs, but not with this archive")?;
+        archive::checkpoint(admins, cluster, FAILING_MAX, output).await?;
+        output.info(format_args!("archive: {}", store.url));
+        Ok(())
+    }
+}

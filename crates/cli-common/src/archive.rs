@@ -1,0 +1,184 @@
+//! The waits of all commands that enable or restore an archive.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use hcube_api::admin::Bootstrap;
+use hcube_api::archive::{
+    ArchiveFailure, ArchiveOverview, ArchiveReason, ArchiveSchedule, PutArchive, RestoreSelection,
+    RestoreStage, StartRestore, StoreAddress,
+};
+use hcube_client::{Admin, Error, advance_restore};
+use hcube_core::ids::{ClusterId, Vertex};
+use jiff::tz::TimeZone;
+
+use crate::admin_pool::AdminPool;
+use crate::output::{Output, grouped};
+use crate::printer::local_time;
+use crate::progress::Progress;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a peer may wait for the store before it responds.
+pub const STORE_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long a command waits for an archive that fails, by default.
+pub const FAILING_MAX: Duration = Duration::from_secs(60);
+
+/// What a new hypercube does with an archive.
+#[derive(Debug, Clone)]
+pub enum ArchiveUse {
+    Write(StoreAddress, ArchiveSchedule),
+    Restore(RestoreSelection),
+}
+
+impl ArchiveUse {
+    /// Runs before the bootstrap, with a client for each founder. Returns the number of slots if it has created the hypercube.
+    pub async fn begin(
+        &self,
+        founders: &[Admin],
+        bootstrap: &Bootstrap,
+        output: &Output,
+    ) -> anyhow::Result<Option<u16>> {
+        match self {
+            Self::Write(store, schedule) => {
+                let checked = founders[0]
+                    .check_archive(&PutArchive::new(bootstrap.cluster_id, store.clone(), *schedule))
+                    .await;
+                checked.map(|()| None).map_err(|error| match error.problem().and_then(ArchiveFailure::of) {
+                    Some(failure) => explain(&failure, "to restore it, add --restore"),
+                    None => error.into(),
+                })
+            }
+            Self::Restore(selection) => {
+                restore(founders, StartRestore::new(bootstrap.clone(), selection.clone()), output)
+                    .await
+                    .map(Some)
+            }
+        }
+    }
+}
+
+async fn restore(founders: &[Admin], mut request: StartRestore, output: &Output) -> anyhow::Result<u16> {
+    let send = |vertex: Vertex, request: StartRestore| async move {
+        founders[usize::from(vertex.0)].restore(&request).await
+    };
+    let mut progress = Progress::new(output);
+    request.retry = true;
+    let report = loop {
+        let report = advance_restore(&request, send).await?;
+        request.retry = false;
+        if let Some(failure) = &report.failure {
+            return Err(
+                explain(failure, "for a copy beside it, add --read-only").context("nothing was restored")
+            );
+        }
+        progress.wait_for(&match report.stage {
+            RestoreStage::Finished => break report,
+            RestoreStage::Planning if request.selection.take_over.is_some() => {
+                "the takeover, which first watches whether the old hypercube still writes".into()
+            }
+            RestoreStage::Planning => "the list of restore points".into(),
+            _ => format!(
+                "the download: {} of {}",
+                size_text(report.downloaded_bytes),
+                size_text(report.total_bytes)
+            ),
+        });
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let (point_ms, slots) =
+        report.restore_point_ms.zip(report.slots).context("the peer names no restore point")?;
+    progress.info(format_args!(
+        "restored the state of {}; clients must restart before they use it",
+        time_text(point_ms)
+    ));
+    if request.selection.at_ms.is_some() {
+        output.info("retention is paused until you run `hcube archive resume`");
+    }
+    Ok(slots)
+}
+
+/// Enables the archive. A value that is not given stays as it is.
+pub async fn enable(
+    admins: &AdminPool,
+    cluster: ClusterId,
+    store: StoreAddress,
+    interval_ms: Option<u64>,
+    window_ms: Option<u64>,
+) -> anyhow::Result<ArchiveOverview> {
+    let before = admins.call(async |admin| admin.archive().await).await?;
+    let request = PutArchive::new(cluster, store, before.schedule.with(interval_ms, window_ms));
+    admins
+        .waiting(STORE_TIMEOUT)
+        .call(async |admin| admin.enable_archive(&request).await)
+        .await
+        .map_err(refusal)
+}
+
+/// Waits for a restore point with all that is acknowledged now. An upload may take any time, as long as it advances.
+pub async fn checkpoint(
+    admins: &AdminPool,
+    cluster: ClusterId,
+    failing_max: Duration,
+    output: &Output,
+) -> anyhow::Result<ArchiveOverview> {
+    let patient = admins.waiting(STORE_TIMEOUT);
+    let requested =
+        patient.call(async |admin| admin.request_checkpoint(cluster).await).await.map_err(refusal)?;
+    let mut progress = Progress::new(output);
+    let mut working_at = Instant::now();
+    let mut advanced = (0, Instant::now());
+    loop {
+        let archive = admins.call(async |admin| admin.archive().await).await?;
+        ensure!(archive.enabled, "the archive was disabled");
+        if archive.checkpoint >= Some(requested.checkpoint) {
+            return Ok(archive);
+        }
+        if archive.bytes != advanced.0 {
+            advanced = (archive.bytes, Instant::now());
+        }
+        // Damage stays listed while the upload repairs it.
+        let state = match archive.fault.filter(|fault| fault.reason != ArchiveReason::Damaged) {
+            Some(fault) if fault.reason == ArchiveReason::Fenced || working_at.elapsed() > failing_max => {
+                bail!("there is no new restore point: {}", fault.detail)
+            }
+            Some(fault) => fault.detail,
+            None => {
+                working_at = Instant::now();
+                format!("{} uploaded, {} pending", size_text(archive.bytes), size_text(archive.pending_bytes))
+            }
+        };
+        let stalled = advanced.1.elapsed();
+        ensure!(
+            stalled < failing_max.saturating_add(Duration::from_millis(3 * archive.interval_ms)),
+            "timed out after {} s without progress; see `hcube doctor`",
+            stalled.as_secs()
+        );
+        progress.wait_for(&format!("a restore point: {state}"));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A failure of the archive names its own next step.
+pub fn refusal(error: Error) -> anyhow::Error {
+    error
+        .problem()
+        .and_then(ArchiveFailure::of)
+        .map_or_else(|| error.into(), |failure| anyhow!(failure.detail))
+}
+
+fn explain(failure: &ArchiveFailure, if_in_use: &str) -> anyhow::Error {
+    match failure.reason {
+        ArchiveReason::InUse => anyhow!("{}; {if_in_use}", failure.detail),
+        _ => anyhow!("{}", failure.detail),
+    }
+}
+
+pub fn size_text(bytes: u64) -> String {
+    let (unit, name) = if bytes < 10_000_000 { (1000, "kB") } else { (1_000_000, "MB") };
+    format!("{} {name}", grouped(bytes.div_ceil(unit)))
+}
+
+/// With milliseconds, so that it selects the same restore point in `--at`.
+pub fn time_text(ms: u64) -> String {
+    local_time(ms, &TimeZone::system())
+}

@@ -1,0 +1,71 @@
+//! Runs the work on an archive that needs no hypercube: listing, verification and restore.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::task::Poll;
+use std::time::{Duration, Instant, SystemTime};
+
+use futures_util::FutureExt as _;
+use hcube_archive::{ArchiveJob, JobProgress, StoreResult};
+use hcube_broker::Now;
+use hcube_core::archive::ArchiveProblem;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::stores::ObjectStores;
+
+/// How soon a job notices that its result is no longer needed.
+const WAIT_MS_MAX: u64 = 100;
+
+/// Runs a job on a thread for blocking work, and its requests on the current runtime.
+///
+/// Dropping the future ends the job soon. `report` is dropped after the job, so it can hold a lock.
+///
+/// # Errors
+/// That of the job.
+pub async fn run_job<T: Send + 'static>(
+    stores: &ObjectStores,
+    create: impl FnOnce() -> ArchiveJob<T> + Send + 'static,
+    mut report: impl FnMut(JobProgress) + Send + 'static,
+) -> Result<T, ArchiveProblem> {
+    let stores = stores.clone();
+    let (caller, _waiting) = oneshot::channel();
+    let ended = tokio::task::spawn_blocking(move || drive(&stores, create(), &mut report, &caller)).await;
+    match ended.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result.expect("this future still waits"),
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, which also drops this future.
+        Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
+fn drive<T>(
+    stores: &ObjectStores,
+    mut job: ArchiveJob<T>,
+    report: &mut dyn FnMut(JobProgress),
+    caller: &oneshot::Sender<()>,
+) -> Option<Result<T, ArchiveProblem>> {
+    let began = Instant::now();
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let (sender, results) = mpsc::channel::<(u64, StoreResult)>();
+    let mut requests = JoinSet::new();
+    let mut first = Err(RecvTimeoutError::Timeout);
+    while !caller.is_closed() {
+        let now = Now {
+            mono_ms: ms(began.elapsed()),
+            wall_ms: ms(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
+        };
+        let polled = job.poll(now, first.into_iter().chain(results.try_iter()).collect());
+        report(job.progress());
+        if let Poll::Ready(result) = polled {
+            return Some(result);
+        }
+        while requests.try_join_next().is_some() {}
+        for request in job.take_requests() {
+            let sender = sender.clone();
+            requests.spawn(stores.execute(request).map(move |result| _ = sender.send(result)).boxed());
+        }
+        let wait_ms = job.wake_ms().unwrap_or(u64::MAX).saturating_sub(ms(began.elapsed()));
+        first = results.recv_timeout(Duration::from_millis(wait_ms.min(WAIT_MS_MAX)));
+    }
+    None
+}

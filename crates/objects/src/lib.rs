@@ -1,0 +1,17 @@
+//! Executes the requests of [`hcube_archive`] in S3, Google Cloud Storage, Azure or a directory, for peers and commands.
+
+mod bucket;
+mod cloud;
+mod convert;
+mod credentials;
+mod error;
+mod job;
+mod place;
+mod stores;
+#[cfg(test)]
+mod tests;
+mod transport;
+
+pub use convert::{address_of, failure_of, location_of, settings_of};
+pub use job::run_job;
+pub use stores::ObjectStores;

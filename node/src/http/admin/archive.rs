@@ -1,0 +1,116 @@
+//! The administration of the archive.
+
+use hcube_api::admin::ClusterRef;
+use hcube_api::archive::{PutArchive, RequestedCheckpoint};
+use hcube_api::{Problem, json};
+use hcube_archive::jobs;
+use hcube_broker::archive::ArchiveCommand;
+use hcube_core::archive::{ArchiveSettings, ArchiveState};
+use hcube_core::feature;
+use hcube_objects::{ObjectStores, failure_of, run_job, settings_of};
+use http::StatusCode;
+
+use super::members::AdminService;
+use crate::config::Config;
+use crate::http::body::Response;
+use crate::http::response;
+use crate::service::archive::overview;
+use crate::service::error::RequestKind;
+
+/// Longer than the archive tries a command.
+const TIMEOUT_MS: u32 = 30_000;
+/// How long a response waits until this peer has applied the change.
+const APPLY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+pub(super) fn check_level(level: u32) -> Result<(), Problem> {
+    if level >= feature::ARCHIVE {
+        return Ok(());
+    }
+    Err(Problem::invalid(format!(
+        "an archive needs feature level {}, not {level}; update all peers, and do not hold the level",
+        feature::ARCHIVE
+    )))
+}
+
+/// `POST /v1/archive/check`
+pub(super) async fn check(config: &Config, body: &[u8]) -> Result<Response, Problem> {
+    let request: PutArchive = json::from_slice(body)?;
+    check_level(config.feature_level)?;
+    let (stores, settings) = prepare(config, &request).await?;
+    let buffers = config.archive;
+    let job = move || jobs::check_unused(buffers, settings.location, request.cluster_id, rand::random());
+    run_job(&stores, job, |_| {}).await.map_err(failure_of)?;
+    Ok(response::json(StatusCode::OK, &request))
+}
+
+async fn prepare(config: &Config, request: &PutArchive) -> Result<(ObjectStores, ArchiveSettings), Problem> {
+    request.schedule.check()?;
+    let settings = settings_of(&request.store, request.schedule);
+    let stores = ObjectStores::new(config.archive_credentials.clone());
+    stores.prepare(&settings.location).await.map_err(failure_of)?;
+    Ok((stores, settings))
+}
+
+impl AdminService<'_> {
+    /// `GET /v1/archive`
+    pub fn describe_archive(&self) -> Response {
+        response::json(StatusCode::OK, &overview(&self.broker))
+    }
+
+    /// `PUT /v1/archive`
+    pub async fn enable_archive(&self, config: &Config, body: &[u8]) -> Result<Response, Problem> {
+        let request: PutArchive = json::from_slice(body)?;
+        self.check_cluster(request.cluster_id)?;
+        check_level(self.broker.handle.meta().feature_level)?;
+        let (_, settings) = prepare(config, &request).await?;
+        self.command(ArchiveCommand::Enable(settings.clone().into())).await?;
+        Ok(self.when_applied(|archive| archive.settings.as_ref() == Some(&settings)).await)
+    }
+
+    /// `POST /v1/archive/disable`
+    pub async fn disable_archive(&self, body: &[u8]) -> Result<Response, Problem> {
+        self.check_reference(body)?;
+        self.command(ArchiveCommand::Disable).await?;
+        Ok(self.when_applied(|archive| archive.settings.is_none()).await)
+    }
+
+    /// `POST /v1/archive/resume`
+    pub async fn resume_archive(&self, body: &[u8]) -> Result<Response, Problem> {
+        self.check_reference(body)?;
+        self.command(ArchiveCommand::Resume).await?;
+        Ok(self
+            .when_applied(|archive| {
+                !(archive.is_floor_paused || archive.is_retention_paused || archive.is_fenced())
+            })
+            .await)
+    }
+
+    /// `POST /v1/archive/checkpoint`
+    pub async fn request_checkpoint(&self, body: &[u8]) -> Result<Response, Problem> {
+        self.check_reference(body)?;
+        let mut requested = RequestedCheckpoint::default();
+        requested.checkpoint = self.command(ArchiveCommand::Checkpoint).await?;
+        Ok(response::json(StatusCode::OK, &requested))
+    }
+
+    fn check_reference(&self, body: &[u8]) -> Result<(), Problem> {
+        let ClusterRef { cluster_id } = json::from_slice(body)?;
+        self.check_cluster(cluster_id)?;
+        check_level(self.broker.handle.meta().feature_level)
+    }
+
+    async fn command(&self, command: ArchiveCommand) -> Result<u64, Problem> {
+        Ok(self
+            .broker
+            .request_with(command, RequestKind::Other, TIMEOUT_MS)
+            .await?
+            .answer
+            .map_err(failure_of)?)
+    }
+
+    async fn when_applied(&self, is_applied: impl Fn(&ArchiveState) -> bool) -> Response {
+        let applied = self.broker.handle.wait_for_meta(|meta| is_applied(&meta.archive));
+        let _lagging = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
+        self.describe_archive()
+    }
+}

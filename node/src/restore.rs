@@ -1,0 +1,218 @@
+//! Downloads the replicas of a founder from an archive.
+//!
+//! A download makes the node no member. Only the first founder is requested to finish, and the others follow its genesis. So all
+//! begin with the same state, even if the request changes or a process ends. Nothing is repeated unless a request or a genesis
+//! arrives again: an abandoned restore must not take an archive over later.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use hcube_api::archive::{RestoreReport, RestoreStage, StartRestore};
+use hcube_archive::{JobProgress, RestoreMode, RestoreOrder, jobs};
+use hcube_core::archive::{ArchiveCause, ArchiveProblem};
+use hcube_core::ids::Incarnation;
+use hcube_core::meta::Meta;
+use hcube_log::Op;
+use hcube_log::disk::RealDisk;
+use hcube_objects::{ObjectStores, failure_of, location_of, run_job, settings_of};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+
+use crate::bootstrap::node_of;
+use crate::config::Config;
+
+/// The pause after a failure is at least this long. It grows with the download, which another attempt repeats.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+const BYTES_PER_SECOND_OF_PAUSE: u64 = 1 << 20;
+
+/// The disk of a node that belongs to no hypercube.
+#[derive(Debug)]
+pub(crate) struct UnboundDisk {
+    founder: Founder,
+    attempt: Option<Attempt>,
+}
+
+#[derive(Debug, Clone)]
+struct Founder {
+    config: Config,
+    incarnation: Incarnation,
+    /// A download holds the lock until its thread has ended.
+    disk: Arc<tokio::sync::Mutex<RealDisk>>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+enum Goal {
+    Request(Box<StartRestore>),
+    Genesis(Box<Meta>),
+}
+
+#[derive(Debug)]
+struct Attempt {
+    goal: Goal,
+    state: Arc<Mutex<AttemptState>>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct AttemptState {
+    report: RestoreReport,
+    genesis: Option<Meta>,
+    /// The first operations of the log, after the download.
+    ops: Option<Vec<Op>>,
+    retry_at: Option<Instant>,
+    /// The downloaded bytes, from the first response of the store on.
+    reached: Option<u64>,
+    /// The same of the attempt with the reported failure.
+    failed_at: Option<u64>,
+}
+
+impl AttemptState {
+    fn reach(&mut self, bytes: u64) {
+        self.report.downloaded_bytes = bytes;
+        self.reached = Some(bytes);
+        if self.reached > self.failed_at {
+            self.report.failure = None;
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl UnboundDisk {
+    pub fn new(config: Config, incarnation: Incarnation, disk: RealDisk) -> Self {
+        Self { founder: Founder { config, incarnation, disk: Arc::new(disk.into()) }, attempt: None }
+    }
+
+    /// Starts or continues a restore. Also returns the genesis if the request can finish it.
+    pub fn restore(&mut self, mut request: StartRestore) -> (RestoreReport, Option<Meta>) {
+        let retries = std::mem::take(&mut request.retry);
+        let finishes = std::mem::take(&mut request.finish);
+        let state = self.pursue(Goal::Request(request.into()), retries).lock();
+        (state.report.clone(), state.genesis.as_ref().filter(|_| finishes && state.ops.is_some()).cloned())
+    }
+
+    /// Returns the first operations of the log if the replicas of this genesis are on the disk. Otherwise downloads them.
+    pub fn download(&mut self, genesis: &Meta) -> Option<Vec<Op>> {
+        let same =
+            self.attempt.as_ref().filter(|attempt| attempt.state.lock().genesis.as_ref() == Some(genesis));
+        let working = same.filter(|attempt| attempt.state.lock().retry_at.is_none());
+        let goal =
+            working.map_or_else(|| Goal::Genesis(genesis.clone().into()), |attempt| attempt.goal.clone());
+        self.pursue(goal, false).lock().ops.take()
+    }
+
+    /// Ends any restore, and returns the disk when nothing writes to it.
+    pub async fn idle(&mut self) -> RealDisk {
+        if let Some(mut attempt) = self.attempt.take() {
+            attempt.task.abort();
+            let _aborted = (&mut attempt.task).await;
+        }
+        self.founder.disk.lock().await.clone()
+    }
+
+    fn pursue(&mut self, goal: Goal, retries: bool) -> &Mutex<AttemptState> {
+        self.attempt.take_if(|attempt| attempt.goal != goal);
+        let is_due = |attempt: &mut Attempt| {
+            attempt.state.lock().retry_at.is_some_and(|at| retries || at <= Instant::now())
+        };
+        let mut state = AttemptState::default();
+        if let Some(failed) = self.attempt.take_if(is_due).filter(|_| !retries) {
+            let failed = failed.state.lock();
+            state.report.failure.clone_from(&failed.report.failure);
+            state.failed_at = failed.reached;
+        }
+        let start = || {
+            let state = Arc::new(Mutex::new(state));
+            let task = tokio::spawn(self.founder.clone().run(goal.clone(), Arc::clone(&state)).boxed());
+            Attempt { goal, state, task }
+        };
+        &self.attempt.get_or_insert_with(start).state
+    }
+}
+
+impl Founder {
+    async fn run(self, goal: Goal, state: Arc<Mutex<AttemptState>>) {
+        let work = async {
+            let genesis = match goal {
+                Goal::Request(request) => self.plan(*request, &state).await?,
+                Goal::Genesis(genesis) => *genesis,
+            };
+            self.download(genesis, Arc::clone(&state)).await
+        };
+        let result = std::panic::AssertUnwindSafe(work).catch_unwind().await;
+        let mut state = state.lock();
+        match result.unwrap_or_else(|_| {
+            Err(ArchiveCause::Invalid.with("the restore has crashed; see the log of the peer"))
+        }) {
+            Ok(ops) => {
+                tracing::info!(bytes = state.report.downloaded_bytes, "downloaded the replicas");
+                state.ops = Some(ops);
+                state.report.stage = RestoreStage::Downloaded;
+                state.report.failure = None;
+            }
+            Err(problem) => {
+                tracing::warn!(%problem, "cannot restore the archive");
+                let pause = Duration::from_secs(state.report.downloaded_bytes / BYTES_PER_SECOND_OF_PAUSE);
+                state.retry_at = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
+                state.report.failure = Some(failure_of(problem));
+            }
+        }
+    }
+
+    async fn plan(&self, request: StartRestore, state: &Mutex<AttemptState>) -> Result<Meta, ArchiveProblem> {
+        let StartRestore { bootstrap, selection, plan: pinned, .. } = request;
+        let stores = self.stores(selection.take_over.is_some());
+        let location = location_of(&selection.store);
+        stores.contact(&location).await?;
+        state.lock().reach(0);
+        let mode = match selection.take_over {
+            Some(schedule) => RestoreMode::Takeover(settings_of(&selection.store, schedule)),
+            None => RestoreMode::ReadOnly { location, topics: selection.topics },
+        };
+        let order = RestoreOrder { cluster: bootstrap.cluster_id, at_ms: selection.at_ms, mode, pinned };
+        let config = self.config.archive;
+        let plan = run_job(&stores, move || jobs::plan(config, order, rand::random()), |_| {}).await?;
+        let genesis =
+            plan.genesis(bootstrap.founders.into_iter().map(Into::into).collect(), bootstrap.replication);
+        let genesis = genesis.map_err(|error| ArchiveCause::Invalid.with(error.to_string()))?;
+        tracing::info!(url = selection.store.url, checkpoint = plan.point.number, "restoring");
+        let report = &mut state.lock().report;
+        report.stage = RestoreStage::Downloading;
+        report.plan = Some(plan.pin);
+        report.restore_point_ms = Some(plan.point.time_ms);
+        report.slots = Some(plan.slots);
+        Ok(genesis)
+    }
+
+    async fn download(
+        &self,
+        genesis: Meta,
+        state: Arc<Mutex<AttemptState>>,
+    ) -> Result<Vec<Op>, ArchiveProblem> {
+        let node = node_of(&genesis, self.incarnation)
+            .ok_or_else(|| ArchiveCause::Invalid.with("this peer is no founder"))?;
+        let stores = self.stores(genesis.archive.settings.is_some());
+        let lock = Arc::clone(&self.disk).lock_owned().await;
+        let disk = lock.clone();
+        state.lock().genesis = Some(genesis.clone());
+        let report = move |progress: JobProgress| {
+            let _held = &lock;
+            let mut state = state.lock();
+            state.reach(progress.done_bytes);
+            state.report.total_bytes = progress.total_bytes;
+        };
+        let config = self.config.archive;
+        run_job(&stores, move || jobs::download(config, genesis, node, disk), report).await
+    }
+
+    fn stores(&self, takes_over: bool) -> ObjectStores {
+        let of_source = self.config.restore_credentials.as_ref().filter(|_| !takes_over);
+        ObjectStores::new(of_source.or(self.config.archive_credentials.as_ref()).cloned())
+    }
+}

@@ -1,0 +1,40 @@
+//! Makes the archive of a running hypercube follow `spec.archive`.
+
+use hcube_api::archive::{ArchiveReason, PutArchive};
+use hcube_core::feature;
+
+use super::{BootstrapPhase, PlanAction, PlanInput, ReconcilePlan, Severity};
+use crate::archive;
+
+pub(super) fn plan(input: PlanInput<'_>, plan: &mut ReconcilePlan) {
+    let BootstrapPhase::Done(cluster) = input.phase() else { return };
+    let (Some(view), Ok(desired)) = (input.view(cluster), archive::settings(input.spec)) else { return };
+    let Some((store, schedule)) = desired else {
+        if view.archive.as_ref().is_some_and(|actual| actual.enabled) {
+            plan.act(PlanAction::DisableArchive);
+        }
+        return;
+    };
+    let Some(actual) = &view.archive else {
+        let message =
+            format!("waiting for the state of the archive, which needs feature level {}", feature::ARCHIVE);
+        return plan.wait("WaitingForArchive", message);
+    };
+    // Old pods may lack the credentials.
+    if plan.notices.iter().any(|notice| notice.severity == Severity::Progressing) {
+        return;
+    }
+    if actual.store.as_ref() != Some(&store) || actual.schedule != schedule {
+        plan.act(PlanAction::EnableArchive(PutArchive::new(cluster, store, schedule)));
+    } else if let Some(fault) = &actual.fault
+        && !matches!(
+            fault.reason,
+            ArchiveReason::StoreUnavailable | ArchiveReason::Incomplete | ArchiveReason::Other
+        )
+    {
+        plan.stall(
+            archive::reason(fault.reason),
+            format!("spec.archive: {}; see {}", fault.detail, input.hcube("archive status")),
+        );
+    }
+}

@@ -1,0 +1,60 @@
+//! A real S3 server on 127.0.0.1, with the bucket `archive`. It is killed when dropped.
+
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::cluster::free_base_port;
+use crate::readme;
+use crate::wait::{eventually, seconds};
+
+#[derive(Debug)]
+pub struct S3Server {
+    pub endpoint: String,
+    child: Child,
+    dir: TempDir,
+}
+
+impl S3Server {
+    pub fn start() -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let port = free_base_port(8);
+        let mut command = Command::new(readme::root().join("tests/seaweedfs"));
+        let child = command
+            .arg(dir.path())
+            .arg(port.to_string())
+            .stdin(Stdio::null())
+            .spawn()
+            .expect("the script starts");
+        let mut server = Self { endpoint: format!("http://127.0.0.1:{port}"), child, dir };
+        // The first run downloads it.
+        eventually("SeaweedFS", seconds(600), || {
+            let dir = server.dir.path();
+            assert!(
+                matches!(server.child.try_wait(), Ok(None)),
+                "SeaweedFS has ended: {:?}",
+                std::fs::read_to_string(dir.join("log"))
+            );
+            dir.join("ready").exists().then_some(())
+        });
+        server
+    }
+
+    /// The directory for `--credentials`.
+    pub fn credentials(&self) -> PathBuf {
+        self.dir.path().join("credentials")
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("a child exists until it is awaited");
+    }
+}
+
+impl Drop for S3Server {
+    fn drop(&mut self) {
+        // Errors mean that it has ended.
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}
