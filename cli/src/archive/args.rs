@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use hcube_api::archive::{CloudIdentity, StoreAddress};
 use hcube_cli_common::units::{parse_age, parse_duration};
@@ -89,7 +90,7 @@ const HEADING: &str = "Archive";
 #[derive(Debug, Clone, Args)]
 pub struct StoreArgs {
     /// URL of the object store, if it is not that of the cloud provider
-    #[arg(long, value_name = "URL", requires = "archive", help_heading = HEADING)]
+    #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new(), requires = "archive", help_heading = HEADING)]
     store_endpoint: Option<String>,
     /// Region of the S3 bucket [default: us-east-1]
     #[arg(long, requires = "archive", help_heading = HEADING)]

@@ -124,7 +124,7 @@ fn a_lost_hypercube_returns_with_offsets_keys_groups_and_rights() {
 #[test]
 fn an_earlier_time_is_restored_beside_the_hypercube_or_in_its_place() {
     let (_dir, path) = directory();
-    let old = started(1, &format!("--slots 4 --archive {path} --interval 2s"));
+    let old = started(1, &format!("--slots 4 --archive {path} --interval 5s"));
     all(&old, &["topic create t", "topic create other", "publish t a b"]);
     let expected = messages(&old, "t", 2);
     let shown = hcube(&old, "archive checkpoint --output table").ok();

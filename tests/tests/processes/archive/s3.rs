@@ -37,7 +37,8 @@ fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
         all(&old, &["archive checkpoint"]);
 
         server.signal(Signal::STOP);
-        wait_for_fault(&old, "store-unavailable");
+        let _ = hcube(&old, "archive checkpoint --timeout 1s").expect_code(1);
+        shown += &refused(&new, &format!("--restore --archive {source}"));
         progress.wait_for_progress();
         server.signal(Signal::CONT);
     });
