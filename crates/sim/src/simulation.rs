@@ -107,7 +107,7 @@ pub(crate) struct Simulation {
     /// Whether all copies of some records were damaged on purpose.
     pub expects_loss: bool,
     pub store: StoreLink,
-    /// The machine whose Raft messages are lost, while its requests and responses arrive.
+    /// The machine whose Raft messages are lost in both directions, while its requests and responses arrive.
     pub muted: Option<usize>,
     /// The responses to watches.
     pub watched: Vec<(RequestId, Vec<LocalRecords>)>,

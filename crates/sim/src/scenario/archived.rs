@@ -27,7 +27,7 @@ const TROUBLES: u64 = 6;
 pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
     // These need a cluster of a certain shape.
     match scenario.seed % 7 {
-        5 => disasters::replace_leaders(scenario),
+        5 => disasters::disturb_barriers(scenario),
         6 => disasters::lose_a_slot(scenario),
         _ => {}
     }

@@ -110,7 +110,7 @@ impl Simulation {
             for envelope in envelopes {
                 self.invariants.on_send(&self.machines[from], envelope);
             }
-            if self.muted == Some(from) {
+            if self.muted.is_some_and(|muted| muted == from || self.machines[muted].node == Some(to)) {
                 return;
             }
             true

@@ -64,20 +64,33 @@ pub(super) fn lose_an_object(run: &mut ArchivedCluster) {
     run.succeed(&ArchiveCommand::Resume);
 }
 
-/// Idle leaders are replaced without noticing it, while they still take part in rounds.
-pub(super) fn replace_leaders(scenario: &Scenario) {
+/// Idle leaders are replaced without noticing it, while they still take part in rounds. Then barriers reach busy ones late.
+pub(super) fn disturb_barriers(scenario: &Scenario) {
     let mut run = healthy_cluster(scenario, 6, 3);
-    for shard in (1..=SLOTS.into()).map(ShardId).cycle().take(8) {
-        run.run_for(2_000_000);
-        let mut peers = run.sim.machines.iter().map(|machine| machine.peer());
-        run.sim.muted =
-            peers.position(|peer| peer.and_then(|peer| peer.role(shard)).is_some_and(|role| role.leads));
-        run.run_for(900_000);
-        for _ in 0..12 {
+    let leader = |run: &ArchivedCluster, shard| {
+        let mut roles = run.sim.machines.iter().map(|machine| machine.peer()?.role(shard));
+        roles.position(|role| role.is_some_and(|role| role.leads))
+    };
+    let request_checkpoints = |run: &mut ArchivedCluster, steps| {
+        for _ in 0..steps {
             run.send(Request::Archive(ArchiveCommand::Checkpoint));
-            run.run_for(100_000);
+            run.step();
         }
+    };
+    let shards = (1..=SLOTS.into()).map(ShardId);
+    for shard in shards.clone().cycle().take(6) {
+        run.wait_for_restore_point();
+        run.sim.muted = leader(&run, shard);
+        run.run_for(1_100_000);
+        request_checkpoints(&mut run, 15);
         run.sim.muted = None;
+    }
+    run.load = SimLoad::All;
+    for shard in shards {
+        run.wait_for_restore_point();
+        run.sim.network.lossy_machine = leader(&run, shard);
+        request_checkpoints(&mut run, 60);
+        run.sim.heal();
     }
 }
 
