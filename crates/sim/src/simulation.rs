@@ -10,6 +10,7 @@ mod reset_founder;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_archive::{StoreRequest, StoreResult};
 use hcube_broker::coordinator::CoordinatorOutput;
 use hcube_broker::{
     Config, Event, LocalRecords, Now, PublishConnection, Reply, Request, RequestId, WatchRequest,
@@ -25,7 +26,6 @@ use crate::network::SimNetwork;
 use crate::streams::{RngStreams, once_in};
 
 use crate::store::StoreLink;
-use archive::ArchiveEvent;
 use disk::Job;
 
 /// Tick interval of a peer in microseconds of its own clock.
@@ -60,6 +60,16 @@ pub(crate) enum ScheduledEvent {
     Archive(ArchiveEvent),
     /// The process is started again.
     Start,
+}
+
+#[derive(Debug)]
+pub(crate) enum ArchiveEvent {
+    /// The archiver handles its inputs.
+    Inputs,
+    /// The peer handles the archiver's outputs.
+    Outputs,
+    Execute(StoreRequest),
+    Answer(u64, StoreResult),
 }
 
 /// Initial state and parameters.

@@ -4,19 +4,9 @@ use hcube_archive::{CHECKPOINTS, StoreOperation, StoreRequest, StoreResult};
 use hcube_broker::Event;
 use hcube_broker::archive::ArchiveInput;
 
-use super::{ScheduledEvent, Simulation, TICK_US};
+use super::{ArchiveEvent, ScheduledEvent, Simulation, TICK_US};
 use crate::invariants::check;
 use crate::streams::once_in;
-
-#[derive(Debug)]
-pub(crate) enum ArchiveEvent {
-    /// The archiver handles its inputs.
-    Inputs,
-    /// The peer handles the archiver's outputs.
-    Outputs,
-    Execute(StoreRequest),
-    Answer(u64, StoreResult),
-}
 
 impl Simulation {
     fn schedule_archive(&mut self, at: usize, delay_us: u64, event: ArchiveEvent) {
