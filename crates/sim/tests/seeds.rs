@@ -1,5 +1,6 @@
 //! Runs the simulator with many seeds. No acknowledged record may be lost, and every cluster must converge.
 
+use std::io::Write;
 use std::panic::catch_unwind;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,15 +28,22 @@ fn run_all<R: Send>(seeds: u64, run: fn(&Scenario) -> R) -> Vec<R> {
                     if seed >= seeds {
                         break;
                     }
-                    let report = catch_unwind(|| run(&Scenario::from_seed(seed))).unwrap_or_else(|_| {
-                        panic!("seed {seed} failed; run it alone with `cargo run --release -p hcube-sim -- {seed}`")
-                    });
+                    let report = catch_unwind(|| run(&Scenario::from_seed(seed))).map_err(|_| seed);
+                    if report.is_err() {
+                        let _broken_pipe = writeln!(std::io::stderr(), "seed {seed} failed");
+                    }
                     reports.lock().expect("no run panics while it holds the lock").push(report);
                 }
             });
         }
     });
-    reports.into_inner().expect("no run panics while it holds the lock")
+    let reports = reports.into_inner().expect("no run panics while it holds the lock");
+    let failed: Vec<_> = reports.iter().filter_map(|report| report.as_ref().err()).collect();
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} failed; run one with `cargo run --release -p hcube-sim -- SEED`"
+    );
+    reports.into_iter().flatten().collect()
 }
 
 /// A counter in the report of a run.

@@ -204,6 +204,11 @@ impl Peer {
         self.kernel.replicas.slots.get(&shard).map(|replica| &replica.slot)
     }
 
+    /// Whether the local replica of a shard has forgotten nothing through damage.
+    pub fn is_trusted(&self, shard: ShardId) -> bool {
+        self.kernel.replicas.shards.trust(shard) == hcube_consensus::Trust::Full
+    }
+
     /// The Raft role of the local replica of a shard.
     pub fn role(&self, shard: ShardId) -> Option<hcube_consensus::Role> {
         self.kernel.replicas.shards.role(shard)

@@ -106,8 +106,7 @@ impl Placements {
         for (shard, _) in peer.meta().shards().filter(|(shard, _)| *shard != ShardId::META) {
             let Some(replica) = peer.replica(shard) else { continue };
             // Untrusted metadata destroys nothing.
-            let retired =
-                peer.meta().is_retired(shard, replica) && peer.status().damage.untrusted_replicas == 0;
+            let retired = peer.meta().is_retired(shard, replica) && peer.is_trusted(ShardId::META);
             let node = machine.node;
             check!(NAME, !retired, "replica {replica} of shard {shard} is retired, but still on {node:?}");
         }
