@@ -76,6 +76,8 @@ struct StoredPartition {
     from: Start,
     /// Whether the next page starts later if its first messages were deleted. Not if the user has asked for an offset.
     skips_deleted: bool,
+    /// Whether the next read asks the leader for the end. Without a leader at the start, a follower may have stated an old one.
+    asks_for_end: bool,
     /// The offset at which reading ends; `u64::MAX` until it is known.
     end: u64,
     messages: VecDeque<Message>,
@@ -161,9 +163,14 @@ impl<'c> StoredMessages<'c> {
                 let name = self.topics[partition.topic].name.clone();
                 let can_be_late = follows && partition.can_be_late();
                 let (skips_deleted, output) = (partition.skips_deleted, self.output);
+                let latest =
+                    partition.asks_for_end.then(|| PullQuery { from: Some(Start::Latest), ..query.clone() });
                 async move {
                     let pull = async {
-                        let pulled = client.pull(&name, &query).await;
+                        let mut pulled = client.pull(&name, &query).await;
+                        if let (Ok(pulled), Some(latest)) = (&mut pulled, &latest) {
+                            pulled.high_watermarks = client.pull(&name, latest).await?.high_watermarks;
+                        }
                         match pulled {
                             Err(error) if skips_deleted && is_deleted(&error, query.from.as_ref()) => {
                                 output.info(format_args!(
@@ -258,7 +265,15 @@ impl StoredPartition {
         };
         let until = until.and_then(|until| until.get(number)).unwrap_or(u64::MAX);
         let (skips_deleted, messages) = (!matches!(start, Start::Offset(_)), VecDeque::new());
-        let mut new = Self { topic: 0, partition: number, from, skips_deleted, end: until, messages };
+        let mut new = Self {
+            topic: 0,
+            partition: number,
+            from,
+            skips_deleted,
+            asks_for_end: false,
+            end: until,
+            messages,
+        };
         let (Some(first), Some(high_watermark)) = (partition.start_offset, partition.high_watermark) else {
             return (new, true);
         };
@@ -290,7 +305,11 @@ impl StoredPartition {
     fn add(&mut self, messages: Vec<Message>, next: &Cursor, ends: &HighWatermarks) {
         let next = next.get(self.partition).unwrap_or(self.end);
         if self.end == u64::MAX {
-            self.end = ends.0.get(&self.partition).copied().unwrap_or(next);
+            let stated = ends.0.get(&self.partition).copied().unwrap_or(next);
+            if self.asks_for_end {
+                self.end = stated;
+            }
+            self.asks_for_end = !self.asks_for_end && next >= stated;
         }
         let is_empty = messages.is_empty();
         if is_empty {

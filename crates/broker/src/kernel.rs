@@ -51,6 +51,8 @@ pub(crate) struct Kernel {
     commit_broadcast_ms: u64,
     /// The epoch of the metadata that the local replicas match.
     placement_epoch: u64,
+    /// Whether trusted metadata has placed the replicas since the start.
+    has_placed: bool,
     /// Shards whose configuration has changed since the last [`Self::follow_placement`].
     configured: BTreeSet<ShardId>,
 }

@@ -38,9 +38,15 @@ pub(crate) fn check(cluster: &Cluster, reports: &ReportedFacts, health: &mut Clu
                 .push(cause.found(&[], format!("{slots} of {} slots {verb} {what}", cluster.slots.len())));
         }
     }
-    if cluster.metadata.leader.is_none() && health.slots_without_leader == 0 {
+    let is_damaged = reports.values().any(|facts| facts.data.untrusted_replicas > 0);
+    if cluster.metadata.leader.is_none() && (health.slots_without_leader == 0 || is_damaged) {
         let detail = "the metadata has no leader, so topics and members cannot change";
-        health.findings.push(cause::NO_LEADER.found(&[], detail.into()));
+        let mut finding = cause::NO_LEADER.found(&[], detail.into());
+        if is_damaged {
+            finding.next_step =
+                "start all peers; if the disk of one is lost, run `hcube cluster unsafe-recover --metadata --lost PEER`".into();
+        }
+        health.findings.push(finding);
     }
     if cluster.rebalance.paused {
         health.findings.push(cause::MOVES_PAUSED.found(&[], "moves of replicas are paused".into()));

@@ -24,15 +24,19 @@ pub fn cluster_with_messages(peers: u16) -> LocalCluster {
     cluster
 }
 
+fn position(file: &File, text: &[u8]) -> Option<usize> {
+    let mut start = vec![0; 256 << 10];
+    let count = file.read_at(&mut start, 0).unwrap();
+    start[..count].windows(text.len()).rposition(|window| window == text)
+}
+
 /// Overwrites the first byte of a message, and this many before it, in a directory of a peer.
 pub fn damage(cluster: &LocalCluster, vertex: u16, dir: &str, offset: usize, before: usize) {
     let text = value(offset).into_bytes();
     let mut hits = 0;
     for entry in fs::read_dir(cluster.data_dir(vertex).join(dir)).unwrap().flatten() {
         let Ok(file) = File::options().read(true).write(true).open(entry.path()) else { continue };
-        let mut start = vec![0; 256 << 10];
-        let count = file.read_at(&mut start, 0).unwrap();
-        if let Some(at) = start[..count].windows(text.len()).rposition(|window| window == text) {
+        if let Some(at) = position(&file, &text) {
             file.write_all_at(&vec![0; before + 1], (at - before) as u64).unwrap();
             hits += 1;
         }
@@ -109,6 +113,44 @@ fn a_log_without_a_copy_continues_only_when_the_loss_is_accepted() {
     cluster.start_all();
     let status = failed_scrub(&cluster);
     assert_eq!(status["peers"][0]["stuck_replicas"], 1);
+    let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
+    eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));
+    assert_all_read(&cluster, 0..20);
+}
+
+#[test]
+fn a_lost_disk_beside_two_cut_logs_fails_reads_until_the_loss_is_accepted() {
+    let cluster = cluster_with_messages(3);
+    let _ = administer(&cluster, &["cluster", "scrub"]).ok();
+    cluster.stop_all(false);
+    cluster.wipe(2);
+    for vertex in [0, 1] {
+        for entry in fs::read_dir(cluster.data_dir(vertex).join("log")).unwrap().flatten() {
+            let text = value(20).into_bytes();
+            let Ok(file) = File::options().read(true).write(true).open(entry.path()) else { continue };
+            if let Some(at) = position(&file, &text) {
+                file.set_len(at as u64).unwrap();
+            }
+        }
+        let mut start = cluster.command(&["local", "start", &cluster.label(vertex)]);
+        start.arg("--dir").arg(cluster.dir());
+        let starting = RunningCommand::start(start);
+        eventually("a response", seconds(60), || {
+            cluster.client.get(cluster.endpoint(vertex) + "/healthz").send().ok()
+        });
+        let _ = starting.kill();
+    }
+    eventually("the advice", seconds(90), || {
+        cluster.hcube(&["doctor"]).stdout.contains("--metadata").then_some(())
+    });
+    assert_ne!(cluster.hcube(&["pull", "t", "--from", "earliest"]).code, Some(0), "the end is unknown");
+    let lost = cluster.label(2);
+    let _ = administer(
+        &cluster,
+        &["cluster", "unsafe-recover", "--metadata", "--lost", &lost, "--accept-data-loss"],
+    )
+    .ok();
+    cluster.start(2);
     let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
     eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));
     assert_all_read(&cluster, 0..20);

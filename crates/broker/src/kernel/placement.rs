@@ -30,13 +30,12 @@ impl Kernel {
     /// Creates and destroys local replicas to match the committed placement. Runs once per placement epoch.
     pub fn reconcile_replicas(&mut self) {
         let shards = &self.replicas.shards;
-        let has_caught_up = shards.has_caught_up(ShardId::META);
-        if self.placement_epoch == self.env.meta.epoch && !has_caught_up {
+        // After damage, the metadata repeats placements that this peer has executed before.
+        let is_current = shards.has_caught_up(ShardId::META) || shards.trust(ShardId::META) == Trust::Full;
+        let is_first = is_current && !std::mem::replace(&mut self.has_placed, true);
+        if self.placement_epoch == self.env.meta.epoch && !is_first {
             return;
         }
-        // After damage, the metadata repeats placements that this peer has executed before.
-        let is_current = has_caught_up || shards.trust(ShardId::META) == Trust::Full;
-        let is_first = has_caught_up || self.placement_epoch == 0;
         self.placement_epoch = self.env.meta.epoch;
         let meta = self.env.meta.clone();
         for (shard, placement) in meta.shards() {

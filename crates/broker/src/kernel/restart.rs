@@ -108,6 +108,7 @@ impl Kernel {
             broken_links: BTreeMap::new(),
             commit_broadcast_ms: 0,
             placement_epoch: 0,
+            has_placed: false,
             configured: BTreeSet::new(),
         };
         kernel.replicas.damage = damage;

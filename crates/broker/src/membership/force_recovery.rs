@@ -1,6 +1,6 @@
 //! Forced recovery of the metadata shard with this peer as its only voter, see [`crate::recovery`].
 
-use hcube_consensus::ProposeError;
+use hcube_consensus::{ProposeError, Trust};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta;
 use hcube_core::meta::{Change, ChangeError, Changed, Meta};
@@ -21,7 +21,10 @@ pub(crate) fn metadata_status(cx: &Context<'_>) -> Option<MetadataStatus> {
         epoch: cx.env.meta.epoch,
         leader: cx.replicas.shards.role(shard).and_then(|role| role.leader),
         in_configuration: conf.contains(replica),
-        voters: [conf.voters.clone(), conf.voters_outgoing.clone()],
+        voters: match cx.replicas.shards.trust(shard) {
+            Trust::Full => [conf.voters.clone(), conf.voters_outgoing.clone()],
+            Trust::Silent | Trust::Fenced { .. } => Default::default(),
+        },
         last: (cx.replicas.shards.last_term(shard)?, cx.replicas.shards.indexes(shard)?.last),
         members: cx.env.meta.present().map(|member| member.node).collect(),
         unknown_nodes: links.iter().copied().filter(|node| cx.env.meta.predates(*node)).collect(),

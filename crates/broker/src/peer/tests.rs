@@ -286,5 +286,7 @@ fn a_publish_is_not_acknowledged_without_a_majority() {
             "{published:?}"
         );
         cluster.isolated.clear();
+        // A peer that is cut off refuses requests until it hears the others.
+        (0..10).for_each(|_| cluster.tick());
     }
 }

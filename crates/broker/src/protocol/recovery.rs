@@ -21,7 +21,8 @@ pub struct MetadataStatus {
     pub leader: Option<NodeId>,
     /// Whether the configuration that it has applied includes the replica.
     pub in_configuration: bool,
-    /// The voters of that configuration, and the outgoing voters during a joint configuration.
+    /// The voters of that configuration, and the outgoing voters during a joint configuration. None if the replica
+    /// cannot take part in elections, because its log is damaged.
     pub voters: [Vec<ReplicaId>; 2],
     /// Term and index of the last log entry.
     pub last: (u64, u64),
@@ -105,7 +106,9 @@ pub fn choose_survivor(
 /// Whether the remaining nodes can elect this replica as leader.
 fn is_electable(status: &MetadataStatus, responses: &BTreeMap<NodeId, &MetadataStatus>) -> bool {
     let can_vote = |voter: &&ReplicaId| {
-        responses.values().any(|other| other.replica == **voter && other.last <= status.last)
+        let mut intact =
+            responses.values().filter(|other| !other.in_configuration || !other.voters[0].is_empty());
+        intact.any(|other| other.replica == **voter && other.last <= status.last)
     };
     let has_majority = |half: &Vec<ReplicaId>| half.iter().filter(can_vote).count() * 2 > half.len();
     let [voters, outgoing] = &status.voters;

@@ -14,7 +14,7 @@ use http::StatusCode;
 use super::members::AdminService;
 use crate::http::body::Response;
 use crate::http::response;
-use crate::service::error::unknown_topic;
+use crate::service::error::{needs_level, unknown_topic};
 
 impl AdminService<'_> {
     /// `GET /v1/scrub`
@@ -56,7 +56,9 @@ impl AdminService<'_> {
 
     /// Sends an order to one member or to all, and collects the reports of all.
     async fn order_repairs(&self, order: RepairOrder, only: Option<NodeId>) -> Result<ScrubStatus, Problem> {
-        self.broker.require_level(feature::REPAIR)?;
+        if self.broker.handle.meta().feature_level < feature::REPAIR {
+            return Err(needs_level("a scrub", feature::REPAIR));
+        }
         let view = self.broker.view();
         let request = |node| ask::Repair {
             node,
