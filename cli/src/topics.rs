@@ -2,7 +2,7 @@
 
 pub mod backup;
 pub mod group;
-mod owners;
+pub mod owners;
 pub mod topic;
 pub mod transaction;
 pub mod transfer;

@@ -46,7 +46,8 @@ export default {
       h("div", { class: "heading" }, h("h1", {}, "Access"), listFilterField("Filter tokens, users and ACLs")),
       h("p", { class: "hint" }, `You are ${status.identity}.`, !status.inspects && " Only administrators see all tokens, users and ACLs."),
       section("Tokens", ["Token", "Expires", "Last used"], status.secrets.map(({ token, previous, expires_at_ms: end, last_used_ms: used }) =>
-        [previous ? `${token} (previous)` : token, end ? fullTime(end) : "never", used ? fullTime(used) : "–"])),
+        [previous ? `${token} (previous)` : token, end ? fullTime(end) + (end < Date.now() ? " (expired)" : "") : "never",
+          used ? `${fullTime(used)}, or up to an hour later` : "–"])),
       status.inspects && usersAndAcls());
   },
 };

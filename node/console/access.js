@@ -9,7 +9,7 @@ import { duration, shellWord } from "./format.js";
 export function tokenProblems(secrets, now = Date.now()) {
   return secrets.filter((secret) => secret.expires_soon).map(({ token, previous, expires_at_ms: end }) => ({
     level: "warning",
-    title: `${previous ? "A previous secret of token" : "Token"} ${token} expires in ${duration(Math.max(0, (end ?? now) - now) / 1000)}`,
+    title: `${previous ? "A previous secret of token" : "Token"} ${token} ${end && end > now ? `expires in ${duration((end - now) / 1000)}` : "has expired"}`,
     reason: previous ? "Give the new secret to all of its clients, and then retire this one." : "Its clients will be refused. A new secret has the same rights and consumer groups.",
     runbook: "hypercubetokenexpires",
     commands: [`hcube token ${previous ? "retire" : "renew"} ${shellWord(token)}`],

@@ -131,7 +131,7 @@ pub(crate) fn previous_secret(
 fn holder(name: &Name, secret: TokenSecret, now: SystemTime) -> Result<Authenticated, AuthError> {
     let expires_at = secret.expires_at_ms.map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
     if let Some(ago) = expires_at.and_then(|end| now.duration_since(end).ok()) {
-        return Err(AuthError::Expired { seconds_ago: ago.as_secs() });
+        return Err(AuthError::SecretExpired { name: name.to_string(), seconds_ago: ago.as_secs() });
     }
     let identity = Identity::Token { name: name.clone() };
     Ok(Authenticated { identity, expires_at, token_id: Some(TokenId::Static(secret.sha256)) })

@@ -10,7 +10,7 @@ use hcube_core::access::{
 use hcube_core::topic::kafka_groups_topic;
 
 /// The owner of the names without a scope: users, administrators, and the hypercube's own namespace.
-const SHARED: &str = "-";
+pub const SHARED: &str = "-";
 
 /// How the peers name groups for this client.
 #[derive(Debug, Clone, Default)]

@@ -196,7 +196,7 @@ pub struct SecretStatus {
     pub expires_at_ms: Option<u64>,
     /// When a client used it at any peer, in milliseconds since 1970. The last use may be an hour later. null if none is known.
     pub last_used_ms: Option<u64>,
-    /// Whether it is valid, and was used in the last 35 days. Below feature level 4, each valid secret counts.
+    /// Whether it was used in the last 35 days, and is valid or expired without renewal in the last 3. Below feature level 4, each valid secret counts.
     pub in_use: bool,
     /// Whether it is in use, and expires within 14 days.
     pub expires_soon: bool,

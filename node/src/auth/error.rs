@@ -18,13 +18,16 @@ pub enum AuthError {
     #[error("the token cannot be used: it has no claim `{0}`")]
     MissingClaim(&'static str),
     /// No static token has this text.
-    #[error("this token does not exist or was removed; create one with `hcube token create`")]
+    #[error(
+        "this token does not exist, or was retired or removed; get a secret with `hcube token renew`, or a new token with `hcube token create`"
+    )]
     UnknownToken,
     /// The token has expired.
-    #[error(
-        "the token expired {seconds_ago} s ago; read the token's file again for each connection, and renew a static one with `hcube token renew`"
-    )]
+    #[error("the token expired {seconds_ago} s ago; read the token's file again for each connection")]
     Expired { seconds_ago: u64 },
+    /// This secret of a static token has expired.
+    #[error("token {name} expired {seconds_ago} s ago; get a new secret with `hcube token renew {name}`")]
+    SecretExpired { name: String, seconds_ago: u64 },
     /// The token is not valid yet.
     #[error("the token is not valid yet; check the clocks of its issuer and of this peer")]
     NotYetValid,
@@ -67,7 +70,7 @@ impl AuthError {
             Self::Malformed(_) => "malformed",
             Self::MissingClaim(_) => "missing-claim",
             Self::UnknownToken => "unknown-token",
-            Self::Expired { .. } => "expired",
+            Self::Expired { .. } | Self::SecretExpired { .. } => "expired",
             Self::NotYetValid => "not-yet-valid",
             Self::LifetimeTooLong => "lifetime-too-long",
             Self::ApiServerToken { .. } => "api-server-token",

@@ -114,7 +114,9 @@ impl<'a> UnverifiedJwt<'a> {
     /// [`AuthError::Malformed`].
     pub fn parse(token: &'a [u8]) -> Result<Self, AuthError> {
         let dots: Vec<usize> = (0..token.len()).filter(|at| token[*at] == b'.').take(3).collect();
-        let &[first, second] = &dots[..] else { return Err(AuthError::Malformed("it is not a JWT")) };
+        let &[first, second] = &dots[..] else {
+            return Err(AuthError::Malformed("it is not a JWT, and a password needs SCRAM"));
+        };
         let header: Header = json(&token[..first]).ok_or(AuthError::Malformed("its header is invalid"))?;
         if header.crit.is_some() {
             return Err(AuthError::Malformed("it uses extensions (`crit`)"));

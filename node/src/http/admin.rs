@@ -20,7 +20,7 @@ use super::AppState;
 use super::body::{self, ReceivedBody, RequestBody, Response, with_resources};
 use super::context::{ConnectionContext, MatchedEndpoint, bearer};
 use super::error::ServeError;
-use super::record::RequestRecord;
+use super::record::{ChangedName, RequestRecord};
 use super::response;
 use crate::service::access::admission::not_administrator;
 use crate::service::access::caller::Caller;
@@ -41,13 +41,19 @@ pub(super) async fn serve(
 ) -> Result<Response, ServeError> {
     let began = Instant::now();
     let operation = endpoint.as_ref().ok().map(|endpoint| endpoint.operation);
-    let record = RequestRecord::new(operation, &request, connection.client.remote);
+    let mut record = RequestRecord::new(operation, &request, connection.client.remote);
     let mut caller = None;
     let response = match respond(app, connection, endpoint, request, &mut caller).await {
         Ok(response) => response,
-        Err(ServeError::Problem(problem)) => response::problem(&problem),
+        Err(ServeError::Problem(problem)) => {
+            record.detail.clone_from(&problem.detail);
+            response::problem(&problem)
+        }
         Err(ServeError::Disconnect) => return Err(ServeError::Disconnect),
     };
+    if let Some(ChangedName(name)) = response.extensions().get() {
+        record.detail.clone_from(name);
+    }
     record.ended(&app.service, caller.as_deref(), response.status(), began);
     Ok(response)
 }

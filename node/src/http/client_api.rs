@@ -53,7 +53,7 @@ pub(super) async fn serve(
     let began = Instant::now();
     let is_head = request.method() == Method::HEAD;
     let operation = endpoint.as_ref().ok().map(|endpoint| endpoint.operation);
-    let record = RequestRecord::new(operation, &request, connection.client.remote);
+    let mut record = RequestRecord::new(operation, &request, connection.client.remote);
     let state = &connection.client.state;
     state.count_request(record.label);
     state.software.set(request.headers().get(http::header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()));
@@ -61,7 +61,10 @@ pub(super) async fn serve(
     let mut response = match respond(app, connection, endpoint, request, &mut caller).await {
         Ok(response) if is_head => without_body(response),
         Ok(response) => response,
-        Err(ServeError::Problem(problem)) => response::problem(&problem),
+        Err(ServeError::Problem(problem)) => {
+            record.detail.clone_from(&problem.detail);
+            response::problem(&problem)
+        }
         Err(ServeError::Disconnect) => return Err(ServeError::Disconnect),
     };
     if app.service.node.handle().is_some_and(|handle| handle.has_bad_links()) {

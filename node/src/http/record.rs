@@ -23,7 +23,13 @@ pub(super) struct RequestRecord {
     uri: Uri,
     /// Address of the client, or of a proxy before it.
     client: IpAddr,
+    /// For the audit log.
+    pub detail: String,
 }
+
+/// An extension of a response: what was changed, if the path does not tell.
+#[derive(Debug, Clone)]
+pub(crate) struct ChangedName(pub String);
 
 impl RequestRecord {
     /// Describes a request before it is processed.
@@ -34,13 +40,14 @@ impl RequestRecord {
             method: request.method().clone(),
             uri: request.uri().clone(),
             client,
+            detail: String::new(),
         }
     }
 
     /// Describes the batches of a publish stream by the request that opened it.
     pub fn publish_stream(parts: &Parts, client: IpAddr) -> Self {
         let (method, uri) = (parts.method.clone(), parts.uri.clone());
-        Self { label: "publish-stream", is_audited: false, method, uri, client }
+        Self { label: "publish-stream", is_audited: false, method, uri, client, detail: String::new() }
     }
 
     /// Reports the request. `caller` is `None` without a valid token.
@@ -81,6 +88,7 @@ impl RequestRecord {
             path,
             client,
             status: status.as_u16(),
+            detail: &self.detail,
             is_audited,
             began,
         };

@@ -323,6 +323,7 @@ impl KafkaConnection {
             path: &"",
             client: self.client.remote,
             status: code.status().as_u16(),
+            detail: "",
             is_audited: false,
             began: Instant::now(),
         };

@@ -95,6 +95,8 @@ pub(super) struct KafkaRequest {
     /// How long the quotas of the client delay its next request.
     pub throttle: Duration,
     pub outcome: KafkaOutcome,
+    /// Why its sender was not admitted.
+    refusal: String,
 }
 
 /// What a request needs to be served.
@@ -127,8 +129,14 @@ impl KafkaContext {
     pub fn audit<E>(&self, method: &str, topic: &KafkaString, result: Result<(), E>) {
         if result.is_ok() {
             let outcome = AuditOutcome::Changed;
-            let request =
-                AuditedRequest { outcome, method, path: topic.as_str(), client: self.client, status: 200 };
+            let request = AuditedRequest {
+                outcome,
+                method,
+                path: topic.as_str(),
+                client: self.client,
+                status: 200,
+                detail: "",
+            };
             self.service.audit.record(&request, Some(&self.broker.caller));
         }
     }
@@ -181,6 +189,7 @@ impl KafkaRequest {
             began: Instant::now(),
             throttle: Duration::ZERO,
             outcome: KafkaOutcome::default(),
+            refusal: String::new(),
         }
     }
 
@@ -197,6 +206,7 @@ impl KafkaRequest {
             path: &fmt::from_fn(|out| out.write_str(&self.outcome.refused_names(service))),
             client,
             status: self.outcome.status(),
+            detail: &self.refusal,
             is_audited: false,
             began: self.began,
         };
@@ -212,6 +222,7 @@ impl KafkaRequest {
     ) {
         if let Err(problem) = admitted {
             self.outcome.fail(problem.status);
+            self.refusal.clone_from(&problem.detail);
         }
         self.finish(service, client, admitted.ok());
     }

@@ -102,6 +102,7 @@ fn refuse_certificate(app: &AppState, client: IpAddr, cause: &dyn Display) {
         path: cause,
         client,
         status,
+        detail: "",
         is_audited: false,
         began: Instant::now(),
     };

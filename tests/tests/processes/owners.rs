@@ -142,4 +142,22 @@ fn a_backup_has_all_groups_with_their_owners_or_fails() {
     shop.ok(ADMIN, "group copy g --to-owner token:app");
     shop.ok(ADMIN, "group copy h --owner token:shop --to-owner token:app");
     assert_eq!(shop.lags("app"), json!({"h": 6, "g": 8}));
+    shop.ok(ADMIN, "group copy g --owner token:shop --to-owner User:alice");
+    assert_eq!(shop.lags(ADMIN)["g"], 4);
+}
+
+#[test]
+fn doctor_and_audit_log_name_expired_and_blocked_tokens() {
+    let shop = Shop::start();
+    shop.save("brief", "token create brief --can publish --topics * --expires 10s");
+    shop.ok("brief", "topic list");
+    eventually("the expiry", seconds(60), || (shop.run("brief", "topic list").code != Some(0)).then_some(()));
+    assert!(shop.run(ADMIN, "doctor").stdout.contains("token brief is in use, and expired"));
+    shop.ok(ADMIN, "block token:shop");
+    shop.fails("shop", "topic list", "blocked");
+    for detail in ["token brief expired", "token:shop\"", "token:shop is blocked"] {
+        eventually(detail, seconds(10), || {
+            shop.0.log(0).contains(&format!("detail=\"{detail}")).then_some(())
+        });
+    }
 }

@@ -7,6 +7,8 @@ use hcube_cli_common::output::{counted, message_count, one_line};
 use hcube_client::{Client, Error, Name};
 
 use super::Finding;
+use crate::topics::owners::with_owner;
+use crate::topics::transfer::groups::some_names;
 
 /// Concurrent requests.
 const CONCURRENCY: usize = 16;
@@ -41,7 +43,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
     for group in kafka_groups.iter().filter(|group| group.members == 0 && group.lag > 0) {
         // The command has the alias, which needs no quotes.
         let KafkaGroupDescription { topic, group: alias, lag, lag_seconds, .. } = group;
-        let group = one_line(group.label());
+        let group = one_line(&with_owner(group.label())).to_string();
         if *lag_seconds <= STANDSTILL_SECONDS {
             idle.push(format!("{group} of {topic} ({} behind)", message_count(*lag)));
         } else {
@@ -55,13 +57,14 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
         }
     }
     for GroupDescription { topic, group, lag, .. } in groups {
+        let shown = with_owner(group.as_str());
         let is_idle = lag.lag > 0 && lag.in_flight == 0;
         if is_idle && lag.lag_seconds <= STANDSTILL_SECONDS {
-            idle.push(format!("{group} of {topic} ({} behind)", message_count(lag.lag)));
+            idle.push(format!("{shown} of {topic} ({} behind)", message_count(lag.lag)));
         } else if is_idle {
             findings.push(Finding::problem(
                 "groups",
-                standstill(topic, group.as_str(), lag.lag, lag.lag_seconds),
+                standstill(topic, &shown, lag.lag, lag.lag_seconds),
                 format!(
                     "start a consumer, such as `hcube work {topic} --group {group} -- PROGRAM`, or delete the group with \
                      `hcube group delete {topic} {group}`"
@@ -71,7 +74,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
         if lag.dead > 0 {
             findings.push(Finding::problem(
                 "groups",
-                format!("{group} of {topic} has given up {}", message_count(lag.dead)),
+                format!("{shown} of {topic} has given up {}", message_count(lag.dead)),
                 format!("hcube group dead {topic} {group}"),
             ));
         }
@@ -81,7 +84,7 @@ fn judge(groups: &[GroupDescription], kafka_groups: &[KafkaGroupDescription]) ->
             (0, _) => "there are no consumer groups".to_owned(),
             (1, []) => "the consumer group makes progress".to_owned(),
             (all, []) => format!("all {all} consumer groups make progress"),
-            (_, idle) => format!("no consumer runs for {}", idle.join(", ")),
+            (_, idle) => format!("no consumer runs for {}", some_names(idle)),
         };
         findings.push(Finding::good("groups", text));
     }

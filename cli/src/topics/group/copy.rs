@@ -5,10 +5,11 @@ use hcube_api::kafka_groups::KafkaGroupCommits;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, counted};
 use hcube_client::Client;
+use hcube_core::access::UserName;
 
 use super::args::SoughtGroup;
 use super::search;
-use crate::topics::owners::OwnNames;
+use crate::topics::owners::{OwnNames, SHARED};
 use crate::topics::transfer::groups::{GroupTarget, KafkaGroups, Positions};
 
 /// Copies the groups of both kinds with this name. A group that exists only moves forward.
@@ -21,7 +22,14 @@ pub async fn run(
     let SoughtGroup { topic, group: name, owner } = source;
     let names = OwnNames::read(client).await?;
     let from = owner.as_ref().map_or_else(|| Ok(name.clone()), |owner| names.of_owner(owner, name))?;
-    let to = names.of_owner(to_owner, name)?;
+    // Users share their groups.
+    let to = names.of_owner(if to_owner.parse::<UserName>().is_ok() { SHARED } else { to_owner }, name)?;
+    if let Some(token) = to_owner.strip_prefix("token:")
+        && let Ok(status) = client.access_status().await
+        && status.secrets.iter().all(|secret| secret.token != token)
+    {
+        output.info(format_args!("there is no token {token} yet; see `hcube token list`"));
+    }
     let mut found = search::list(client, topic.as_ref()).await?;
     found.check_complete()?;
     found.groups.retain(|group| group.group.as_str() == from);

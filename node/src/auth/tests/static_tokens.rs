@@ -27,7 +27,10 @@ fn static_tokens_are_known_by_their_hash_until_they_expire() {
 
     let sender = authenticate(&text("2"), now() - Duration::from_millis(1)).unwrap();
     assert_eq!((sender.identity.to_string().as_str(), sender.expires_at), ("token:backup", Some(now())));
-    assert_eq!(authenticate(&text("2"), now()), Err(AuthError::Expired { seconds_ago: 0 }));
+    assert_eq!(
+        authenticate(&text("2"), now()),
+        Err(AuthError::SecretExpired { name: "backup".into(), seconds_ago: 0 })
+    );
 
     let hash: String = Sha256::digest(text("1")).iter().map(|byte| format!("{byte:02x}")).collect();
     for unknown in [text("3"), "hcube_".into(), text("1") + "1", format!("hcube_{hash}")] {

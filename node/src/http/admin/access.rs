@@ -16,6 +16,7 @@ use http::StatusCode;
 
 use super::members::AdminService;
 use crate::http::body::Response;
+use crate::http::record::ChangedName;
 use crate::http::response;
 use crate::service::access::accounts::{SALT_ALPHABET, SALT_BYTES};
 use crate::service::access::caller::since_1970_ms;
@@ -119,7 +120,9 @@ impl AdminService<'_> {
             (_, Ok(identity)) => AccessChange::Unblock { identity }.into(),
             (Err(user), Err(other)) => return Err(Problem::invalid(format!("identity: {other}; {user}"))),
         };
-        self.change_access(change).await
+        let mut response = self.change_access(change).await?;
+        response.extensions_mut().insert(ChangedName(identity));
+        Ok(response)
     }
 
     async fn change_access(&self, change: AccountChange) -> Result<Response, Problem> {

@@ -47,6 +47,8 @@ pub(crate) struct AuditedRequest<'r> {
     /// Address of the client, or of a proxy before it.
     pub client: IpAddr,
     pub status: u16,
+    /// Why it was refused, or what it has changed if the path does not tell.
+    pub detail: &'r str,
 }
 
 impl AuditLog {
@@ -61,6 +63,7 @@ impl AuditLog {
         };
         let identity = caller.map(Caller::name);
         let path: String = request.path.chars().take(PATH_CHARS_MAX).collect();
+        let detail: String = request.detail.chars().take(PATH_CHARS_MAX).collect();
         tracing::info!(
             target: "audit",
             identity = identity.as_deref().unwrap_or("unknown"),
@@ -69,6 +72,7 @@ impl AuditLog {
             path,
             client = %request.client,
             status = request.status,
+            detail = (!detail.is_empty()).then_some(detail.as_str()),
             suppressed = (suppressed > 0).then_some(suppressed),
             "{}",
             match request.outcome {

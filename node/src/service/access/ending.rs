@@ -25,6 +25,8 @@ pub(crate) struct EndedRequest<'r> {
     pub client: IpAddr,
     /// The status that HTTP has for this result.
     pub status: u16,
+    /// See [`AuditedRequest::detail`].
+    pub detail: &'r str,
     /// Whether the audit log contains the request if it succeeds.
     pub is_audited: bool,
     pub began: Instant,
@@ -33,7 +35,7 @@ pub(crate) struct EndedRequest<'r> {
 impl Service {
     /// Reports a request to the metrics and the audit log. `caller` is `None` without a valid token.
     pub fn finish(&self, request: &EndedRequest<'_>, caller: Option<&Caller>) {
-        let EndedRequest { label, method, path, client, status, is_audited, began } = *request;
+        let EndedRequest { label, method, path, client, status, detail, is_audited, began } = *request;
         self.node.metrics().http.request_ended(label, status, began.elapsed());
         let outcome = match status {
             200..300 if is_audited => AuditOutcome::Changed,
@@ -44,7 +46,7 @@ impl Service {
         };
         let method = &method.to_string();
         let path = &path.to_string();
-        self.audit.record(&AuditedRequest { outcome, method, path, client, status }, caller);
+        self.audit.record(&AuditedRequest { outcome, method, path, client, status, detail }, caller);
     }
 }
 

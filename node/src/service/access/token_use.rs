@@ -20,6 +20,8 @@ const DAY_MS: u64 = 86_400_000;
 /// Long enough for a monthly job.
 const IN_USE_MS: u64 = 35 * DAY_MS;
 const WARNING_MS: u64 = 14 * DAY_MS;
+/// The warning must not end at the moment at which clients begin to fail.
+const AFTER_EXPIRY_MS: u64 = 3 * DAY_MS;
 /// How often open connections count as a use. A subscription sends its token only once.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The time between two reports at least.
@@ -40,7 +42,8 @@ pub(crate) fn secrets(meta: &Meta, own: Option<&TokenId>) -> Vec<SecretStatus> {
                 _ => meta.accounts.last_used_ms.get(&secret.sha256).copied(),
             };
             let is_recent = |used_ms| now_ms.saturating_sub(used_ms) < IN_USE_MS;
-            status.in_use = secret.is_valid(now_ms)
+            let grace_ms = if status.previous { 0 } else { AFTER_EXPIRY_MS };
+            status.in_use = secret.is_valid(now_ms.saturating_sub(grace_ms))
                 && !is_invitation(name, token)
                 && status.last_used_ms.map_or(meta.feature_level < feature::ACCOUNTS, is_recent);
             status.expires_soon = status.in_use && !secret.is_valid(now_ms + WARNING_MS);
