@@ -1,6 +1,6 @@
 //! A simulated machine: its disk and the process that runs on it.
 
-mod durable;
+pub(crate) mod durable;
 mod join;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

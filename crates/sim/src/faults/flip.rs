@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use hcube_core::ids::{ReplicaId, ShardId};
+use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Certainty, Log};
 
 use crate::admin::Administrator;
+use crate::machine::durable::unreadable_slots;
 use crate::simulation::Simulation;
 use crate::streams::pick;
 
@@ -87,10 +89,10 @@ fn effect(sim: &Simulation, at: usize, bit: &Bit) -> Option<Effect> {
     let whole = sim.machines[at].disk.fork();
     let damaged = sim.machines[at].disk.fork();
     damaged.flip_bit(&bit.path, bit.byte, bit.bit);
-    let open = |disk| Log::open(disk, sim.log_config.clone()).map(|(_, recovery)| recovery);
-    let before = open(whole).ok()?;
+    let open = |disk: &FaultyDisk| Log::open(disk.clone(), sim.log_config.clone());
+    let (_, before) = open(&whole).ok()?;
     let whole_disk = || sim.may_lose(at).then_some(Effect::WholeDisk);
-    let Ok(after) = open(damaged) else { return whole_disk() };
+    let Ok((log, after)) = open(&damaged) else { return whole_disk() };
     let shards = match &after.damage {
         Some(damage) if damage.unseen != Certainty::Exact || damage.concerns(ShardId::META) => {
             return whole_disk();
@@ -98,6 +100,10 @@ fn effect(sim: &Simulation, at: usize, bit: &Bit) -> Option<Effect> {
         Some(damage) => damage.shards.keys().copied().collect(),
         None => BTreeSet::new(),
     };
+    // The scan skips the flushed records of a pinned segment. Only `injury` keeps track of their copies.
+    if unreadable_slots(&damaged, &log, &after).iter().any(|shard| !shards.contains(shard)) {
+        return None;
+    }
     let others_stay = before
         .shards
         .keys()

@@ -8,7 +8,7 @@ use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::identity::DiskIdentity;
 use hcube_log::sorted::SortedFile;
-use hcube_log::{Log, RecoveredShard, small_file};
+use hcube_log::{Log, RecoveredShard, Recovery, small_file};
 use hcube_storage::Storage;
 
 use super::Machine;
@@ -22,6 +22,46 @@ pub(crate) struct AcknowledgedBatch<'a> {
     pub values: &'a [Bytes],
 }
 
+/// The slots with damaged records in their files.
+pub(crate) fn unreadable_slots(
+    disk: &FaultyDisk,
+    log: &Log<FaultyDisk>,
+    recovery: &Recovery,
+) -> Vec<ShardId> {
+    let storage = Storage::new(disk.clone(), log.reader());
+    let is_readable = |found: &RecoveredShard| {
+        let slot = SlotStateMachine::decode(&found.base.state).expect("a valid state");
+        let mut chunks =
+            slot.partitions().flat_map(|(id, state)| state.chunks().map(move |chunk| (id, chunk)));
+        chunks.all(|(partition, chunk)| {
+            let file = *found
+                .base
+                .files
+                .iter()
+                .find(|file| chunk.location == ChunkLocation::File(file.id))
+                .expect("a base lists its files");
+            let sources = vec![BatchSource::File { file, end: chunk.end, newest_ms: u64::MAX }];
+            let plan = ReadPlan {
+                partition,
+                from: chunk.first,
+                log_start: 0,
+                timestamp_ms: 0,
+                max_bytes: u64::MAX,
+                max_records: u64::MAX,
+                keeps_holes: true,
+                sources,
+                filter: Default::default(),
+            };
+            SortedFile::open(disk, file).is_ok() && storage.read(&plan).is_ok()
+        })
+    };
+    let slots = recovery
+        .shards
+        .iter()
+        .filter(|(shard, found)| **shard != ShardId::META && !found.base.files.is_empty());
+    slots.filter(|(_, found)| !is_readable(found)).map(|(shard, _)| *shard).collect()
+}
+
 impl Machine {
     /// Whether a power failure now would leave a disk without damage.
     pub fn is_whole(&self, config: &hcube_log::Config) -> bool {
@@ -33,37 +73,10 @@ impl Machine {
             .iter()
             .all(|(path, bytes)| !path.ends_with(".wal") || *bytes == config.segment_bytes);
         let Ok((log, recovery)) = Log::open(disk.clone(), config.clone()) else { return false };
-        let storage = Storage::new(disk.clone(), log.reader());
-        let is_readable = |found: &RecoveredShard| {
-            let slot = SlotStateMachine::decode(&found.base.state).expect("a valid state");
-            let mut chunks =
-                slot.partitions().flat_map(|(id, state)| state.chunks().map(move |chunk| (id, chunk)));
-            chunks.all(|(partition, chunk)| {
-                let file = *found
-                    .base
-                    .files
-                    .iter()
-                    .find(|file| chunk.location == ChunkLocation::File(file.id))
-                    .expect("a base lists its files");
-                let sources = vec![BatchSource::File { file, end: chunk.end, newest_ms: u64::MAX }];
-                let plan = ReadPlan {
-                    partition,
-                    from: chunk.first,
-                    log_start: 0,
-                    timestamp_ms: 0,
-                    max_bytes: u64::MAX,
-                    max_records: u64::MAX,
-                    keeps_holes: true,
-                    sources,
-                    filter: Default::default(),
-                };
-                SortedFile::open(&disk, file).is_ok() && storage.read(&plan).is_ok()
-            })
-        };
         has_small_files
             && has_whole_segments
             && recovery.damage.is_none()
-            && recovery.shards.iter().all(|(shard, found)| *shard == ShardId::META || is_readable(found))
+            && unreadable_slots(&disk, &log, &recovery).is_empty()
     }
 
     /// Whether the batch would survive on this replica if the power failed now.
