@@ -2,6 +2,8 @@
 
 # The commits that have passed on this machine, in any clone.
 readonly passed_commits=$cache/passed
+# The same for single parts, as lines "STAGE PART COMMIT".
+readonly passed_parts=$cache/passed-parts
 
 # All parts in the order of the file, as "STAGE PART", and why the selected ones run.
 parts=()
@@ -31,9 +33,48 @@ fifth_of_commit() {
     echo $((0x$(git rev-parse HEAD | cut -c1-8) % 5 + 1))
 }
 
+# first_match PATTERN...: the first line of the input that matches one of the patterns.
+first_match() {
+    local path pattern
+    while IFS= read -r path; do
+        for pattern in "$@"; do
+            # shellcheck disable=SC2053 # It is a pattern.
+            [[ $path != $pattern ]] || { echo "$path" && return; }
+        done
+    done
+    return 1
+}
+
+# has_passed 'STAGE PART' PATTERN...: whether a part has passed since the last change of its paths.
+has_passed() {
+    local commit
+    [[ -z ${HCUBE_BASE:-} && -e $passed_parts ]] &&
+        commit=$(grep -m 1 -Fxf <(sed -n "s/^$1 //p" "$passed_parts") <(git rev-list HEAD)) &&
+        ! first_match "${@:2}" < <(changed_paths "$commit") >/dev/null
+}
+
+# record_parts STAGE STATUS LOG COMMIT FILTER...: remembers the parts that have run completely, and passed.
+record_parts() {
+    local stage=$1 status=$2 log=$3 commit=$4 part name results
+    shift 4
+    mkdir -p "$cache"
+    for part in "${!reasons[@]}"; do
+        name=${part#* }
+        [[ -n $commit && $part == "$stage "* && ($# == 0 || " $* " == *" $name "*) && " $*" != *' -'* ]] || continue
+        if [[ $name == *::* ]]; then
+            # Other tests may have failed. The summary of a cancelled run has two numbers.
+            results=$(awk -v name="$name" 'index($NF, name) == 1 && $2 ~ /^\[/ && $1 != "SLOW" { print $1 }' "$log" | sort -u)
+            [[ $results == PASS ]] && grep -qE 'Summary \[.*\] [0-9]+ tests? run' "$log" || continue
+        else
+            ((status == 0 && $# == 0)) && [[ -z ${HCUBE_SIM_SEEDS:-} ]] || continue
+        fi
+        echo "$part $commit" >>"$passed_parts"
+    done
+}
+
 # select_parts 'TURN...' PATH...: selects the parts that have one of these turns, and those that the paths reach.
 select_parts() {
-    local turns=" $1 " stage part turn listed patterns pattern path
+    local turns=" $1 " stage part turn listed patterns path
     shift
     # Without -r, a backslash continues a line.
     while read stage part turn listed; do
@@ -45,15 +86,9 @@ select_parts() {
         if [[ $part == *::* ]]; then
             patterns+=("tests/tests/$stage/${part%%::*}[./]*")
         fi
-        for pattern in "${patterns[@]}"; do
-            for path in "$@"; do
-                # shellcheck disable=SC2053 # It is a pattern.
-                if [[ $path == $pattern ]]; then
-                    reasons[$stage $part]="$path has changed"
-                    continue 3
-                fi
-            done
-        done
+        if path=$(first_match "${patterns[@]}" < <(printf '%s\n' "$@")) && ! has_passed "$stage $part" "${patterns[@]}"; then
+            reasons[$stage $part]="$path has changed"
+        fi
     done < <(grep -vE '^(#|$)' tests/parts.txt)
 }
 

@@ -89,6 +89,27 @@ fn changes_count_until_a_whole_run_has_passed() {
 }
 
 #[test]
+fn a_part_that_has_passed_waits_for_its_next_change() {
+    let machine = Machine::new();
+    let stages = r#"stage_console() { :; }
+        stage_processes() {
+            printf "%s [ 1s] tests %s\n" PASS damage::a PASS servers::a FAIL servers::b
+            echo "Summary [ 1s] 3 tests run"; false
+        }"#;
+    machine.ok(&format!("echo '{stages}' >>tests/stages.sh; commit; git branch origin/main"));
+    machine.ok("for file in node/console/a docs/servers.md crates/log/a; do install -D /dev/null $file; done; commit");
+    let after = |script: &str| {
+        selected(&machine.ok(&format!("({script}) >&2 || true; tests/run --changed --list"))).join(", ")
+    };
+    assert_eq!(
+        after("tests/run --stage processes -- damage::a"),
+        "console all, processes servers::, processes damage::"
+    );
+    assert_eq!(after("tests/run --stage console --stage processes"), "processes servers::");
+    assert_eq!(after("touch node/console/b"), "console all, processes servers::");
+}
+
+#[test]
 fn each_pattern_and_module_of_the_parts_exists() {
     let unknown = Machine::new().ok(r#"
         cd "$ROOT"; set -f; files=$(git ls-files --cached --others --exclude-standard)
