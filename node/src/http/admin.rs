@@ -46,7 +46,7 @@ pub(super) async fn serve(
     let response = match respond(app, connection, endpoint, request, &mut caller).await {
         Ok(response) => response,
         Err(ServeError::Problem(problem)) => {
-            record.detail.clone_from(&problem.detail);
+            record.detail = problem.detail.to_string();
             response::problem(&problem)
         }
         Err(ServeError::Disconnect) => return Err(ServeError::Disconnect),

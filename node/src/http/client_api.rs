@@ -62,7 +62,7 @@ pub(super) async fn serve(
         Ok(response) if is_head => without_body(response),
         Ok(response) => response,
         Err(ServeError::Problem(problem)) => {
-            record.detail.clone_from(&problem.detail);
+            record.detail = problem.detail.to_string();
             response::problem(&problem)
         }
         Err(ServeError::Disconnect) => return Err(ServeError::Disconnect),

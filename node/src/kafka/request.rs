@@ -222,7 +222,7 @@ impl KafkaRequest {
     ) {
         if let Err(problem) = admitted {
             self.outcome.fail(problem.status);
-            self.refusal.clone_from(&problem.detail);
+            self.refusal = problem.detail.to_string();
         }
         self.finish(service, client, admitted.ok());
     }
