@@ -50,6 +50,12 @@ pub fn administer(cluster: &LocalCluster, arguments: &[&str]) -> CommandOutput {
     RunningCommand::start(command).finish(seconds(120))
 }
 
+fn start(cluster: &LocalCluster, vertex: u16) -> RunningCommand {
+    let mut command = cluster.command(&["local", "start", &cluster.label(vertex)]);
+    command.arg("--dir").arg(cluster.dir());
+    RunningCommand::start(command)
+}
+
 fn failed_scrub(cluster: &LocalCluster) -> serde_json::Value {
     serde_json::from_str(&administer(cluster, &["cluster", "scrub"]).expect_code(1).stdout).unwrap()
 }
@@ -132,9 +138,7 @@ fn a_lost_disk_beside_two_cut_logs_fails_reads_until_the_loss_is_accepted() {
                 file.set_len(at as u64).unwrap();
             }
         }
-        let mut start = cluster.command(&["local", "start", &cluster.label(vertex)]);
-        start.arg("--dir").arg(cluster.dir());
-        let starting = RunningCommand::start(start);
+        let starting = start(&cluster, vertex);
         eventually("a response", seconds(60), || {
             cluster.client.get(cluster.endpoint(vertex) + "/healthz").send().ok()
         });
@@ -150,8 +154,12 @@ fn a_lost_disk_beside_two_cut_logs_fails_reads_until_the_loss_is_accepted() {
         &["cluster", "unsafe-recover", "--metadata", "--lost", &lost, "--accept-data-loss"],
     )
     .ok();
-    cluster.start(2);
-    let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
+    // The new peer becomes ready only when the slots have leaders.
+    let replacing = start(&cluster, 2);
+    eventually("a scrub of all peers", seconds(120), || {
+        (administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).code == Some(0)).then_some(())
+    });
+    let _ = replacing.finish(seconds(120)).ok();
     eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));
     assert_all_read(&cluster, 0..20);
 }
