@@ -57,7 +57,12 @@ impl AdminPool {
                 last = Some(error);
             }
         }
-        Err(last.expect("there is at least one port"))
+        let last = last.expect("there is at least one port");
+        if last.code() == Some(Code::NoLeader) {
+            // Most peers wait longer for a leader than this pool waits for them. One that is cut off does not; the exit code is the same.
+            return Err(Error::Unreachable { endpoint: "a leader".into(), reason: last.to_string() });
+        }
+        Err(last)
     }
 }
 
