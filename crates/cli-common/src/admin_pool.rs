@@ -140,7 +140,8 @@ mod tests {
             })
             .await
             .unwrap_err();
-        assert_eq!(error.code(), Some(Code::NoLeader));
+        assert!(error.to_string().contains("election"), "{error}");
+        assert_eq!(crate::exit::code_of(&error.into()), crate::exit::UNREACHABLE);
         assert_eq!(calls.load(Ordering::Relaxed), 3);
     }
 
