@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_consensus::Envelope;
 use hcube_core::ids::ReplicaId;
-use hcube_log::{Op, Recovery};
+use hcube_log::{HardState, Op, Recovery};
 
 use super::check;
 use crate::machine::Machine;
@@ -21,6 +21,10 @@ pub(crate) struct SeenReplicas {
 
 impl SeenReplicas {
     pub fn on_start(&mut self, at: usize, recovery: &Recovery) {
+        // Damage can erase a tombstone. The replica then returns without trust, until the metadata destroys it again.
+        for found in recovery.shards.values().filter(|found| found.hard_state.vote == HardState::UNTRUSTED) {
+            self.destroyed.remove(&found.replica);
+        }
         self.destroyed.extend(recovery.tombstones.iter().map(|(_, replica)| *replica));
         // Damaged replicas are listed for inspection, even if they were destroyed.
         let whole = |shard| recovery.damage.as_ref().is_none_or(|damage| !damage.concerns(shard));
