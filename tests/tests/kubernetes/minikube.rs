@@ -182,8 +182,12 @@ fn peers_are_replaced_in_their_directories(demo: &Hypercube<'_>) {
     wait_new_node(demo, 1, &node);
 
     let node = demo.member(2)["nodeId"].clone();
+    // These directories keep the running peer from writing both files again.
+    let temporary = "data-demo-2/hcube/identity.tmp data-demo-2/hcube/metadata.tmp";
+    on_node(&format!("sudo mkdir -p {temporary} || (sleep 1 && sudo mkdir -p {temporary})"));
     on_node("sudo truncate --size 10 data-demo-2/hcube/identity data-demo-2/hcube/metadata");
     run_kubectl("delete pvc/data-demo-2 pod/demo-2");
+    on_node(&format!("sudo rmdir {temporary}"));
     follow_advice(demo, "VolumeDamaged");
     wait_new_node(demo, 2, &node);
 }
