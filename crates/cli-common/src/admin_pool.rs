@@ -62,7 +62,12 @@ impl AdminPool {
                 last = Some(error);
             }
         }
-        Err(last.expect("there is at least one port"))
+        let last = last.expect("there is at least one port");
+        if last.code() == Some(Code::NoLeader) {
+            // Most peers wait longer for a leader than this pool waits for them. One that is cut off does not; the exit code is the same.
+            return Err(Error::Unreachable { endpoint: "a leader".into(), reason: last.to_string() });
+        }
+        Err(last)
     }
 }
 
@@ -140,7 +145,8 @@ mod tests {
             })
             .await
             .unwrap_err();
-        assert_eq!(error.code(), Some(Code::NoLeader));
+        assert!(error.to_string().contains("election"), "{error}");
+        assert_eq!(crate::exit::code_of(&error.into()), crate::exit::UNREACHABLE);
         assert_eq!(calls.load(Ordering::Relaxed), 3);
     }
 
