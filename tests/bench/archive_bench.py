@@ -20,7 +20,7 @@ from typing import Any
 from urllib.parse import quote
 
 from clusters import HCUBE, Cluster, eventually, hcube, run, running
-from compaction_bench import MIB, percentile
+from background_bench import MIB, percentile
 from confluent_kafka import KafkaError, Message, Producer
 
 TOPIC = "t"

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from clusters import HCUBE, TOOLS, Cluster, hcube, kafka, run
-from compaction_bench import JVM
+from background_bench import JVM
 
 
 def measure(cluster: Cluster, topic: str, messages: int, partitions: int, seconds: float, old_protocol: bool) -> Any:

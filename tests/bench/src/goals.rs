@@ -19,7 +19,7 @@ pub fn of(metric: &str) -> Vec<Goal> {
     use Goal::{Absolute, Ratio};
     let three = |sync, nats, kafka| vec![Ratio(SYNC, sync), Ratio(NATS, nats), Ratio(KAFKA, kafka)];
     match metric {
-        "w1" => three(1.5, 0.6, 1.0),
+        "w1" => three(1.5, 0.9, 1.0),
         "w2" => three(3.0, 1.3, 2.5),
         // Lower than all others.
         "w2-p99" => {
@@ -36,6 +36,9 @@ pub fn of(metric: &str) -> Vec<Goal> {
         "w7-missing" | "w7-twice" => vec![Absolute(0.0)],
         "w8-loaded" => three(1.0, 1.0, 0.25),
         "w8-idle" => vec![Absolute(15.0)],
+        "w8-cpu" => vec![Absolute(1.0)],
+        "w9-all" => vec![Absolute(0.5)],
+        "w9-one" => vec![Absolute(0.9)],
         "w12" => vec![Ratio(KAFKA, 1.0)],
         "w10-1" | "w10-8" | "w10-32" => vec![Ratio(SYNC, 1.0), Ratio(NATS, 1.0)],
         "w10-1x100" | "w10-8x100" | "w10-32x100" => vec![Ratio(SYNC, 2.0), Ratio(NATS, 2.0)],
@@ -93,7 +96,6 @@ pub fn judge(results: &Results) -> Vec<GoalResult> {
         measured,
         met: measured.map(|measured| measured >= 1.0),
     });
-    results_of_goals.extend(growth(results));
     results_of_goals.push(ordered(results));
     results_of_goals.push(relief(results));
     results_of_goals
@@ -137,24 +139,6 @@ fn ordered(results: &Results) -> GoalResult {
     let measured = rate("w10-ordered").zip(rate("w5")).map(|(group, plain)| group / plain);
     let met = measured.map(|measured| measured >= 0.7);
     GoalResult { metric: "w10-ordered over w5".into(), against: None, wanted: 0.7, measured, met }
-}
-
-/// W2 should keep at least 70 % of its rate with 10,000 topics, and with 8 peers.
-fn growth(results: &Results) -> Vec<GoalResult> {
-    let figure = |name: &str| results.spread("hcube", name).map(|spread| spread.median);
-    let pairs = [("w9-w2-topics-10000", "w9-w2-topics-1"), ("w9-w2-peers-8", "w9-w2-peers-3")];
-    pairs
-        .map(|(grown, small)| {
-            let measured = figure(grown).zip(figure(small)).map(|(grown, small)| grown / small);
-            GoalResult {
-                metric: format!("{grown} over {small}"),
-                against: None,
-                wanted: 0.7,
-                measured,
-                met: measured.map(|measured| measured >= 0.7),
-            }
-        })
-        .to_vec()
 }
 
 #[cfg(test)]

@@ -77,11 +77,6 @@ impl ComparisonReport {
         text.push_str(&render(&self.figures()));
         text.push_str("\nRatios of the medians, hcube to the other system, and the goals. For latencies and memory, less is better:\n\n");
         text.push_str(&render(&self.ratios()));
-        let growth = self.growth();
-        if growth.len() > 1 {
-            text.push_str("\nGrowth (W9), messages per second:\n\n");
-            text.push_str(&render(&growth));
-        }
         if !self.limits.is_empty() {
             text.push_str("\nThe machine:\n\n");
             text.push_str(&render(&self.limits()));
@@ -161,27 +156,6 @@ impl ComparisonReport {
             row.extend(others.iter().map(|_| "-".to_owned()));
             row.push(describe(result));
             rows.push(row);
-        }
-        rows
-    }
-
-    fn growth(&self) -> Vec<Vec<String>> {
-        let mut rows = vec![vec!["".to_owned()]];
-        rows[0].extend(self.names().map(str::to_owned));
-        let steps = |kind: &'static str, counts: Vec<usize>| {
-            ["w2", "w4"].into_iter().flat_map(move |load| {
-                counts.clone().into_iter().map(move |count| format!("w9-{load}-{kind}-{count}"))
-            })
-        };
-        let topics = steps("topics", self.scale.topics.to_vec());
-        let peers = steps("peers", self.scale.peers.iter().map(|count| usize::from(*count)).collect());
-        for step in topics.chain(peers) {
-            let spreads: Vec<_> = self.names().map(|name| self.results.spread(name, &step)).collect();
-            if spreads.iter().any(Option::is_some) {
-                let mut row = vec![step];
-                row.extend(spreads.into_iter().map(cell));
-                rows.push(row);
-            }
         }
         rows
     }

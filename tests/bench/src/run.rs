@@ -15,11 +15,11 @@ use crate::scale::{Workload, WorkloadScale};
 use crate::system::{Launcher, Mode, System};
 use crate::warm_up;
 use crate::workloads::{
-    batched, busy_topic, concurrent, failover, growth, java, live, many_topics, memory, one_in_flight,
+    batched, busy_topic, concurrent, failover, footprint, growth, java, live, many_topics, one_in_flight,
     read_back, topic_with_publisher, work_queue,
 };
 
-/// Number of servers at the start of all workloads except W9.
+/// Number of servers at the start of all workloads.
 const PEERS: u16 = 3;
 
 /// What to measure.
@@ -42,10 +42,8 @@ pub trait Contender: Send + Sync {
     /// Version and settings.
     fn settings(&self) -> Vec<(String, String)>;
 
-    /// Measures one round of all workloads except W9.
+    /// Measures one round of all workloads.
     fn round<'a>(&'a self, plan: &'a RunPlan, results: &'a mut Results) -> Boxed<'a, ()>;
-
-    fn grow<'a>(&'a self, plan: &'a RunPlan, results: &'a mut Results) -> Boxed<'a, ()>;
 }
 
 impl<L: Launcher> Contender for L {
@@ -65,7 +63,10 @@ impl<L: Launcher> Contender for L {
                 print_progress(&format!("{}: {error:#}", self.name()));
                 results.fail(self.name(), "start", &error);
             }
-            if plan.workloads.contains(&Workload::W13) && self.has_partitioned_topics() {
+            if plan.workloads.contains(&Workload::W13)
+                && self.has_partitioned_topics()
+                && self.unsupported(Workload::W13).is_none()
+            {
                 let mut figures = Vec::new();
                 if let Err(error) = busy_round(self, plan, &mut figures).await {
                     print_progress(&format!("{}: W13: {error:#}", self.name()));
@@ -73,29 +74,13 @@ impl<L: Launcher> Contender for L {
                 }
                 figures.into_iter().for_each(|(metric, figure)| results.add(self.name(), metric, figure));
             }
-        })
-    }
-
-    fn grow<'a>(&'a self, plan: &'a RunPlan, results: &'a mut Results) -> Boxed<'a, ()> {
-        Box::pin(async move {
-            if self.unsupported(Workload::W9).is_some() {
-                return;
-            }
-            let mut grown = Vec::new();
-            for (what, peers) in [("W9 topics", false), ("W9 peers", true)] {
-                print_progress(&format!("{}: {what}", self.name()));
-                let ended = match folder(&plan.dir) {
-                    Ok(place) if peers => growth::peers(self, place.path(), &plan.scale, &mut grown).await,
-                    Ok(place) => growth::topics(self, place.path(), &plan.scale, &mut grown).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = ended {
-                    print_progress(&format!("{}: {what}: {error:#}", self.name()));
-                    results.fail(self.name(), what, &error);
+            if plan.workloads.contains(&Workload::W9) && self.unsupported(Workload::W9).is_none() {
+                let mut figures = Vec::new();
+                if let Err(error) = growth_round(self, plan, &mut figures).await {
+                    print_progress(&format!("{}: W9: {error:#}", self.name()));
+                    results.fail(self.name(), "W9", &error);
                 }
-            }
-            for (metric, figure) in grown {
-                results.add(self.name(), &metric, figure);
+                figures.into_iter().for_each(|(metric, figure)| results.add(self.name(), metric, figure));
             }
         })
     }
@@ -117,16 +102,20 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
     print_progress(&format!("{}: started in {start_ms:.0} ms", launcher.name()));
     if plan.workloads.contains(&Workload::W8) {
         results.add(launcher.name(), "w8-start", start_ms);
-        let (metric, figure) = memory::idle(&system).await?;
-        results.add(launcher.name(), metric, figure);
-    }
-    warm_up::run(launcher, &system).await.context("before the first workload")?;
-    for &workload in &plan.workloads {
-        if launcher.unsupported(workload).is_some()
-            || matches!(workload, Workload::W8 | Workload::W9 | Workload::W13)
-        {
-            continue;
+        for (metric, figure) in footprint::idle(&system).await? {
+            results.add(launcher.name(), metric, figure);
         }
+    }
+    let mut workloads = plan.workloads.clone();
+    workloads.retain(|workload| {
+        launcher.unsupported(*workload).is_none()
+            && !matches!(workload, Workload::W8 | Workload::W9 | Workload::W13)
+    });
+    // W5 has its own.
+    if workloads.iter().any(|workload| *workload != Workload::W5) {
+        warm_up::run(launcher, &system).await.context("before the first workload")?;
+    }
+    for workload in workloads {
         let began = Instant::now();
         let other_load = OtherLoad::begin(system.servers());
         let measured = measure(&system, workload, plan, &storage).await;
@@ -138,7 +127,7 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
         match measured {
             Ok(mut figures) => {
                 if workload == Workload::W3 && plan.workloads.contains(&Workload::W8) {
-                    figures.push(memory::loaded(&system)?);
+                    figures.push(footprint::loaded(&system)?);
                 }
                 let values: Vec<String> =
                     figures.iter().map(|(name, value)| format!("{name} {value:.6}")).collect();
@@ -169,6 +158,12 @@ async fn busy_round<L: Launcher>(launcher: &L, plan: &RunPlan, figures: &mut Vec
     busy_topic::run(&mut system, &plan.scale, figures).await
 }
 
+/// W9 has servers of its own, because it begins with one topic.
+async fn growth_round<L: Launcher>(launcher: &L, plan: &RunPlan, figures: &mut Vec<Figure>) -> Result<()> {
+    let place = folder(&plan.dir)?;
+    growth::run(&launcher.launch(place.path(), PEERS).await?, &plan.scale, figures).await
+}
+
 async fn measure<S: System>(
     system: &S,
     workload: Workload,
@@ -193,24 +188,11 @@ async fn measure<S: System>(
 
 /// Runs all rounds. Failures are recorded in the results.
 pub async fn all(contenders: &[Box<dyn Contender>], plan: &RunPlan, results: &mut Results) {
-    let does = |wanted: &dyn Fn(Workload) -> bool| plan.workloads.iter().any(|workload| wanted(*workload));
-    if does(&|workload| workload != Workload::W9) {
-        for round in 0..plan.scale.rounds as usize {
-            for turn in 0..contenders.len() {
-                let contender = &contenders[(turn + round) % contenders.len()];
-                print_progress(&format!(
-                    "round {} of {}: {}",
-                    round + 1,
-                    plan.scale.rounds,
-                    contender.title()
-                ));
-                contender.round(plan, results).await;
-            }
-        }
-    }
-    if does(&|workload| workload == Workload::W9) {
-        for contender in contenders {
-            contender.grow(plan, results).await;
+    for round in 0..plan.scale.rounds as usize {
+        for turn in 0..contenders.len() {
+            let contender = &contenders[(turn + round) % contenders.len()];
+            print_progress(&format!("round {} of {}: {}", round + 1, plan.scale.rounds, contender.title()));
+            contender.round(plan, results).await;
         }
     }
 }

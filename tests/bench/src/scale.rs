@@ -21,9 +21,9 @@ pub enum Workload {
     W6,
     /// `kill -9` of the leader during W2
     W7,
-    /// Memory, and the time from the start to the first acknowledgement
+    /// Memory, CPU time while idle, and the time from the start to the first acknowledgement
     W8,
-    /// W2 and W4 with more topics (three peers), and with more peers (100 topics)
+    /// W2 and W4 with 10,000 topics
     W9,
     /// Consumers share a topic and acknowledge each message
     W10,
@@ -68,12 +68,6 @@ pub struct WorkloadScale {
     pub live: u64,
     /// Duration of the second part of W6, at 200 messages per second.
     pub live_paced_s: f64,
-    /// Numbers of topics in W9.
-    pub topics: &'static [usize],
-    /// Numbers of peers in W9.
-    pub peers: &'static [u16],
-    /// Time limit for creating the topics of W9, in seconds.
-    pub timeout_s: f64,
     /// Topics that W13 measures one after the other.
     pub busy_topics: usize,
     /// Duration of the load on each of them, in seconds.
@@ -89,9 +83,6 @@ impl WorkloadScale {
         read_back: 1_000_000,
         live: 50_000,
         live_paced_s: 10.0,
-        topics: &[1, 10, 100, 1000, 10_000],
-        peers: &[3, 5, 8, 16],
-        timeout_s: 180.0,
         busy_topics: 5,
         busy_s: 8.0,
     };
@@ -104,9 +95,6 @@ impl WorkloadScale {
         read_back: 300_000,
         live: 10_000,
         live_paced_s: 3.0,
-        topics: &[1, 100, 1000],
-        peers: &[3, 8],
-        timeout_s: 30.0,
         busy_topics: 3,
         busy_s: 3.0,
     };

@@ -116,7 +116,7 @@ impl Servers {
     }
 
     /// CPU time of their JIT compilers so far, in seconds.
-    pub fn compiler_seconds(&self) -> f64 {
+    fn compiler_seconds(&self) -> f64 {
         self.0.iter().map(ServerProcess::compiler_seconds).sum()
     }
 
@@ -132,6 +132,33 @@ impl Servers {
             }
         }
         Ok(())
+    }
+}
+
+/// Repeats a load until the JIT compilers of the servers are almost idle.
+pub struct WarmUp<'s> {
+    servers: &'s Servers,
+    began: Instant,
+    /// The start of the current cycle, and the CPU time of the compilers before it.
+    cycle: Option<(Instant, f64)>,
+}
+
+impl<'s> WarmUp<'s> {
+    /// The part of one core that all compilers together may use in the last cycle.
+    const SHARE_MAX: f64 = 0.03;
+    const TIMEOUT: Duration = Duration::from_secs(900);
+
+    pub fn begin(servers: &'s Servers) -> Self {
+        Self { servers, began: Instant::now(), cycle: None }
+    }
+
+    /// Call it before each cycle of the load.
+    pub fn is_complete(&mut self) -> Result<bool> {
+        ensure!(self.began.elapsed() < Self::TIMEOUT, "the servers still compile after {:?}", Self::TIMEOUT);
+        let spent = self.servers.compiler_seconds();
+        let last = self.cycle.replace((Instant::now(), spent));
+        Ok(last
+            .is_some_and(|(began, before)| spent - before <= Self::SHARE_MAX * began.elapsed().as_secs_f64()))
     }
 }
 

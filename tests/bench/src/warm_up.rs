@@ -4,14 +4,15 @@
 //! at a fraction of its speed. So the warm-up consists of light loads, and repeats them until the compilers are almost idle.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use tokio::task::JoinSet;
 
 use crate::load::closed_loop;
 use crate::report::print_progress;
 use crate::scale::{Span, Workload};
+use crate::servers::WarmUp;
 use crate::system::{Launcher, Mode, ReadClient as _, StartAt, System};
 use crate::workloads::payloads;
 
@@ -22,14 +23,11 @@ const LOADS: [(u64, usize); 3] = [(1, 1), (1, TOPICS), (64, TOPICS)];
 const LOAD: Span = Span { warm: Duration::ZERO, measure: Duration::from_secs(2) };
 /// Each reads another topic, so that all servers have readers.
 const READERS: usize = 6;
-/// The servers are warm after a cycle in which all their compilers together used at most this share of one core.
-const COMPILER_SHARE_MAX: f64 = 0.03;
-const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Publishes and reads until the servers are warm.
 ///
 /// # Errors
-/// If they still compile after [`TIMEOUT`].
+/// If a load fails, or they never stop compiling.
 pub async fn run<L: Launcher>(launcher: &L, system: &L::System) -> Result<()> {
     let topics: Vec<String> = (0..TOPICS).map(|number| format!("warm-{number}")).collect();
     system.create_topics(&topics).await?;
@@ -46,25 +44,14 @@ pub async fn run<L: Launcher>(launcher: &L, system: &L::System) -> Result<()> {
             }
         });
     }
-    let began = Instant::now();
-    loop {
-        let cycle_began = Instant::now();
-        let before = system.servers().compiler_seconds();
+    let mut warm_up = WarmUp::begin(system.servers());
+    while !warm_up.is_complete()? {
         let mut rates = Vec::new();
         for (callers, topics) in LOADS {
             let topic_of = move |caller: u64, turn: u64| (caller + turn) as usize % topics;
             rates.push(closed_loop(&publisher, &payloads(), callers, LOAD, topic_of).await?.rate());
         }
-        let share = (system.servers().compiler_seconds() - before) / cycle_began.elapsed().as_secs_f64();
-        let seconds = began.elapsed().as_secs_f64();
-        print_progress(&format!(
-            "{}: warming up for {seconds:.0} s: {rates:.0?} messages/s, compilers use {share:.2} cores",
-            launcher.name()
-        ));
-        if share <= COMPILER_SHARE_MAX {
-            break;
-        }
-        ensure!(began.elapsed() < TIMEOUT, "the servers still compile after {seconds:.0} s");
+        print_progress(&format!("{}: warming up: {rates:.0?} messages/s", launcher.name()));
     }
     if let Some(ended) = readers.try_join_next() {
         ended??;

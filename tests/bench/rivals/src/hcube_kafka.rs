@@ -9,15 +9,25 @@ use hcube_compare::systems::local::LocalHypercube;
 use crate::kafka::NoWorker;
 use crate::kafka_client::{KafkaClients, KafkaPublisher, KafkaReader};
 
-/// The clients of the columns `hcube-kafka` and `hcube-kafka-baseline`.
+/// The clients of the columns that begin with `hcube-kafka`.
 #[derive(Debug, Clone)]
 pub struct Librdkafka {
     pub linger_ms: String,
 }
 
 impl Librdkafka {
-    fn of(&self, hypercube: &LocalHypercube) -> KafkaClients {
-        KafkaClients { hosts: hypercube.hosts().join(","), linger_ms: self.linger_ms.clone() }
+    fn of(&self, hypercube: &LocalHypercube) -> Result<KafkaClients> {
+        let security = match &hypercube.tls_dir {
+            None => Vec::new(),
+            Some(dir) => vec![
+                ("security.protocol", "SASL_SSL".into()),
+                ("ssl.ca.location", dir.join("ca.crt").display().to_string()),
+                ("sasl.mechanism", "PLAIN".into()),
+                ("sasl.username", "bench".into()),
+                ("sasl.password", std::fs::read_to_string(dir.join("token"))?.trim().into()),
+            ],
+        };
+        Ok(KafkaClients { hosts: hypercube.hosts().join(","), linger_ms: self.linger_ms.clone(), security })
     }
 }
 
@@ -43,11 +53,11 @@ impl HcubeClients for Librdkafka {
         topics: &[String],
         mode: Mode,
     ) -> Result<KafkaPublisher> {
-        self.of(hypercube).publisher(topics, mode).await
+        self.of(hypercube)?.publisher(topics, mode).await
     }
 
     async fn reader(&self, hypercube: &LocalHypercube, topic: &str, start: StartAt) -> Result<KafkaReader> {
-        self.of(hypercube).reader(topic, start).await
+        self.of(hypercube)?.reader(topic, start).await
     }
 
     async fn partitioned_topic(
@@ -56,7 +66,7 @@ impl HcubeClients for Librdkafka {
         topic: &str,
         partitions: u16,
     ) -> Result<(KafkaPublisher, KafkaReader)> {
-        self.of(hypercube).partitioned_topic(topic, partitions).await
+        self.of(hypercube)?.partitioned_topic(topic, partitions).await
     }
 
     async fn worker(&self, _: &LocalHypercube, _topic: &str, _: GroupKind) -> Result<NoWorker> {

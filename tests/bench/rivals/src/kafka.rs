@@ -28,6 +28,7 @@ const JVM: [&str; 6] = [
 ];
 /// A cluster id is 16 bytes in base 64.
 const CLUSTER_ID: &str = "aGN1YmUtYmVuY2gtMDAwMQ";
+const CERTIFICATE: &str = "ca.crt";
 /// Time limit for requests to the brokers.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -38,12 +39,13 @@ pub struct Kafka {
     jars: PathBuf,
     linger_ms: String,
     syncs: bool,
+    has_tls: bool,
 }
 
 impl Kafka {
-    /// `kafka-sync` syncs every message, `kafka-default` leaves syncing to the operating system.
+    /// `kafka-sync` syncs every message, the others leave that to the operating system. `kafka-tls` has TLS for clients and brokers.
     pub fn new(name: &'static str, jars: PathBuf, linger_ms: String) -> Self {
-        Self { name, jars, linger_ms, syncs: name == "kafka-sync" }
+        Self { name, jars, linger_ms, syncs: name == "kafka-sync", has_tls: name == "kafka-tls" }
     }
 
     fn java(&self) -> Command {
@@ -69,6 +71,24 @@ impl Kafka {
         );
         Ok(())
     }
+}
+
+/// Creates one self-signed certificate for all brokers.
+fn tls_settings(dir: &Path) -> Result<String> {
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -addext subjectAltName=IP:127.0.0.1 -keyout - -out";
+    let certificate = dir.join(CERTIFICATE);
+    let output = Command::new("openssl")
+        .args(arguments.split(' '))
+        .arg(&certificate)
+        .output()
+        .context("cannot run openssl")?;
+    ensure!(output.status.success(), "openssl: {}", String::from_utf8_lossy(&output.stderr));
+    let keys = dir.join("keys.pem");
+    std::fs::write(&keys, [output.stdout, std::fs::read(&certificate)?].concat())?;
+    let stores = [("keystore", keys), ("truststore", certificate)];
+    Ok(stores
+        .map(|(name, file)| format!("ssl.{name}.type=PEM\nssl.{name}.location={}\n", file.display()))
+        .concat())
 }
 
 impl Launcher for Kafka {
@@ -108,6 +128,12 @@ impl Launcher for Kafka {
     }
 
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
+        if self.has_tls && workload != Workload::W5 {
+            return Some("TLS is compared for reads only");
+        }
+        if workload == Workload::W9 {
+            return Some("it compares hcube with itself");
+        }
         (workload == Workload::W10)
             .then_some("work queues need share groups, which librdkafka does not support")
     }
@@ -125,15 +151,21 @@ impl Launcher for Kafka {
             .enumerate()
             .map(|(number, port)| format!("{number}@127.0.0.1:{port}"))
             .collect();
+        let (protocol, tls) =
+            if self.has_tls { ("SSL", tls_settings(dir)?) } else { ("PLAINTEXT", String::new()) };
+        let mut security = vec![("security.protocol", protocol.into())];
+        security
+            .extend(self.has_tls.then(|| ("ssl.ca.location", dir.join(CERTIFICATE).display().to_string())));
         let mut configs = Vec::new();
         for number in 0..count {
             let flush = if self.syncs { "log.flush.interval.messages=1\n" } else { "" };
             let config = format!(
                 "process.roles=broker,controller\nnode.id={number}\ncontroller.quorum.voters={}\n\
-                 listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{}\n\
-                 advertised.listeners=PLAINTEXT://127.0.0.1:{broker}\ncontroller.listener.names=CONTROLLER\n\
-                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\nlog.dirs={}\n\
-                 default.replication.factor=3\nmin.insync.replicas=2\nauto.create.topics.enable=false\n{flush}",
+                 listeners=BROKER://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{}\n\
+                 advertised.listeners=BROKER://127.0.0.1:{broker}\ncontroller.listener.names=CONTROLLER\n\
+                 listener.security.protocol.map=BROKER:{protocol},CONTROLLER:PLAINTEXT\nlog.dirs={}\n\
+                 default.replication.factor=3\nmin.insync.replicas=2\nauto.create.topics.enable=false\n\
+                 inter.broker.listener.name=BROKER\n{flush}{tls}",
                 voters.join(","),
                 controllers[number],
                 dir.join(format!("k{number}")).display(),
@@ -157,7 +189,7 @@ impl Launcher for Kafka {
         Ok(Running {
             servers,
             started,
-            clients: KafkaClients { hosts: hosts.join(","), linger_ms: self.linger_ms.clone() },
+            clients: KafkaClients { hosts: hosts.join(","), linger_ms: self.linger_ms.clone(), security },
             syncs: self.syncs,
             dir: dir.to_owned(),
         })

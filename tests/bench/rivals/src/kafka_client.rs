@@ -31,6 +31,8 @@ pub struct KafkaClients {
     pub hosts: String,
     /// `linger.ms` for several callers that publish at once.
     pub linger_ms: String,
+    /// The settings for TLS and the login.
+    pub security: Vec<(&'static str, String)>,
 }
 
 impl KafkaClients {
@@ -39,6 +41,9 @@ impl KafkaClients {
         config.set("bootstrap.servers", &self.hosts).set("log_level", "0");
         // Reconnect quickly to a restarted broker.
         config.set("reconnect.backoff.ms", "20").set("reconnect.backoff.max.ms", "200");
+        for (name, value) in &self.security {
+            config.set(*name, value);
+        }
         config
     }
 

@@ -16,12 +16,19 @@ fn main() -> anyhow::Result<()> {
     let options = Options::parse();
     let mut contenders = ours(&options);
     let mut absent = Vec::new();
-    let builds =
-        [("hcube-kafka", Some(options.hcube.clone())), ("hcube-kafka-baseline", options.baseline.clone())];
+    let builds = [
+        ("hcube-kafka", Some(options.hcube.clone())),
+        ("hcube-kafka-tls", Some(options.hcube.clone())),
+        ("hcube-kafka-baseline", options.baseline.clone()),
+    ];
     for (name, program) in builds {
         let Some(program) = program else { continue };
         let clients = hcube_kafka::Librdkafka { linger_ms: options.kafka_linger_ms.to_string() };
-        contenders.push(Box::new(Hcube { name, launcher: LocalLauncher { program, tls: false }, clients }));
+        contenders.push(Box::new(Hcube {
+            name,
+            launcher: LocalLauncher { program, tls: name.ends_with("-tls") },
+            clients,
+        }));
     }
     for name in ["nats-default", "nats-sync"] {
         match &options.nats_server {
@@ -29,7 +36,7 @@ fn main() -> anyhow::Result<()> {
             None => absent.push((name.into(), anyhow!("nats-server is not installed; set NATS_SERVER"))),
         }
     }
-    for name in ["kafka-default", "kafka-sync"] {
+    for name in ["kafka-default", "kafka-sync", "kafka-tls"] {
         match &options.kafka_jars {
             Some(jars) => contenders.push(Box::new(kafka::Kafka::new(
                 name,

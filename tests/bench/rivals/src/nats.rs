@@ -83,6 +83,9 @@ impl Launcher for Nats {
     }
 
     fn unsupported(&self, workload: Workload) -> Option<&'static str> {
+        if workload == Workload::W9 {
+            return Some("it compares hcube with itself");
+        }
         matches!(workload, Workload::W11 | Workload::W12).then_some("that client needs Kafka's protocol")
     }
 

@@ -1,6 +1,5 @@
-//! W9: W2 and W4 with more topics and with more peers, on new servers for each step.
+//! W9: W2 and W4 with 10,000 topics, over their rates with one topic.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,74 +7,35 @@ use anyhow::{Context as _, Result};
 use tokio::time::timeout;
 
 use super::{concurrent, many_topics};
+use crate::figures::Figure;
+use crate::report::print_progress;
 use crate::scale::WorkloadScale;
-use crate::system::{Launcher, Mode, System};
+use crate::system::{Mode, System};
 
-/// A value of W9: metric prefix, number of topics or peers, value.
-pub type Grown = (String, f64);
+const TOPICS: usize = 10_000;
+/// Time limit for creating them.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Number of peers when topics vary.
-const PEERS: u16 = 3;
-/// Number of topics when peers vary.
-const TOPICS: usize = 100;
-
-/// Measures W2, and W4 over all topics, with an increasing number of topics. After an error, `grown` keeps the
-/// earlier results.
-pub async fn topics<L: Launcher>(
-    launcher: &L,
-    dir: &Path,
-    scale: &WorkloadScale,
-    grown: &mut Vec<Grown>,
-) -> Result<()> {
-    let system = launcher.launch(dir, PEERS).await?;
-    let mut made: Vec<String> = Vec::new();
-    for &count in scale.topics {
-        let more: Vec<String> = (made.len()..count).map(|number| format!("w9-{number}")).collect();
-        timeout(Duration::from_secs_f64(scale.timeout_s), system.create_topics(&more))
-            .await
-            .with_context(|| format!("{count} topics were not created within {} s", scale.timeout_s))?
-            .with_context(|| format!("{count} topics"))?;
-        made.extend(more);
-        measure(&system, &made, &format!("topics-{count}"), scale, grown).await?;
-    }
+/// The servers must have no topics yet.
+pub async fn run<S: System>(system: &S, scale: &WorkloadScale, figures: &mut Vec<Figure>) -> Result<()> {
+    let topics: Vec<String> = (0..TOPICS).map(|number| format!("w9-{number}")).collect();
+    system.create_topics(&topics[..1]).await?;
+    let few = rates(system, &topics[..1], scale).await?;
+    timeout(TIMEOUT, system.create_topics(&topics[1..]))
+        .await
+        .context("the topics were not created in time")??;
+    let many = rates(system, &topics, scale).await?;
+    figures.extend([("w9-one", many[0] / few[0]), ("w9-all", many[1] / few[1]), ("w9", many[1])]);
     Ok(())
 }
 
-/// Measures W2 and W4 with an increasing number of peers. After an error, `grown` keeps the earlier results.
-pub async fn peers<L: Launcher>(
-    launcher: &L,
-    dir: &Path,
-    scale: &WorkloadScale,
-    grown: &mut Vec<Grown>,
-) -> Result<()> {
-    for &peers in scale.peers {
-        let place = dir.join(format!("peers-{peers}"));
-        std::fs::create_dir_all(&place)?;
-        let system = launcher.launch(&place, peers).await.with_context(|| format!("{peers} peers"))?;
-        let topics: Vec<String> = (0..TOPICS).map(|number| format!("w9-{number}")).collect();
-        timeout(Duration::from_secs_f64(scale.timeout_s), system.create_topics(&topics))
-            .await
-            .with_context(|| format!("{peers} peers did not create {TOPICS} topics in time"))??;
-        measure(&system, &topics, &format!("peers-{peers}"), scale, grown).await?;
-        drop(system);
-        std::fs::remove_dir_all(&place)?;
-    }
-    Ok(())
-}
-
-async fn measure<S: System>(
-    system: &S,
-    topics: &[String],
-    step: &str,
-    scale: &WorkloadScale,
-    grown: &mut Vec<Grown>,
-) -> Result<()> {
-    let publisher = Arc::new(system.publisher(&topics[..1], Mode::Shared).await?);
-    let one = concurrent::load::<S>(&publisher, scale).await.with_context(|| format!("W2, {step}"))?;
-    grown.push((format!("w9-w2-{step}"), one.rate()));
-    let publisher = many_topics::ready(system, topics).await.with_context(|| format!("W4, {step}"))?;
-    let all = many_topics::load::<S>(&publisher, topics.len(), scale);
-    let all = all.await.with_context(|| format!("W4, {step}"))?;
-    grown.push((format!("w9-w4-{step}"), all.rate()));
-    Ok(())
+/// The rates of W2 to the first topic, and of W4 to all. Each topic has a message before.
+async fn rates<S: System>(system: &S, topics: &[String], scale: &WorkloadScale) -> Result<[f64; 2]> {
+    let to_all = many_topics::ready(system, topics).await?;
+    let to_one = Arc::new(system.publisher(&topics[..1], Mode::Shared).await?);
+    let one = concurrent::load::<S>(&to_one, scale).await?.rate();
+    print_progress(&format!("one of {} topics: {one:.0} messages/s", topics.len()));
+    let all = many_topics::load::<S>(&to_all, topics.len(), scale).await?.rate();
+    print_progress(&format!("all of them: {all:.0} messages/s"));
+    Ok([one, all])
 }

@@ -1,4 +1,4 @@
-"""The benchmark behind tests/bench/compaction, which describes the options."""
+"""The benchmark behind tests/bench/background, which describes the options."""
 
 import argparse
 import itertools
@@ -6,10 +6,12 @@ import os
 import random
 import re
 import socket
+import statistics
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
@@ -28,9 +30,11 @@ COMPACT = {"cleanup.policy": "compact", "max.compaction.lag.ms": "1000", "file.d
 IDLE_BYTES = 8 * MIB
 IDLE_SECONDS = 15
 PUBLISHES_PER_SECOND = 200
-BASELINE_SECONDS = 20
+BASELINE_SECONDS = 10
 WAIT_SECONDS_MAX = 3600
-READS = 10_000
+READS = 3000
+# The values of all rounds, by title and system.
+FIGURES: defaultdict[str, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
 
 
 class Server:
@@ -40,6 +44,20 @@ class Server:
 
     def report(self, text: str) -> None:
         print(f"{self.cluster.name}: {text}")
+
+    def record(self, title: str, value: float) -> None:
+        self.report(f"{title}: {value:.2f}")
+        FIGURES[title][self.cluster.name].append(value)
+
+    def command(self, *words: str) -> None:
+        run([HCUBE, *words, "--dir", f"{self.cluster.directory}/hypercube"])
+
+    def drop_cache(self) -> None:
+        os.sync()
+        for path in self.cluster.directory.rglob("*"):
+            with suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+                if path.suffix in {".sorted", ".pinned", ".log"}:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def counter(self, file: str, name: str) -> int:
         return int(re.findall(rf"{name}:\s+(\d+)", (self.proc / file).read_text())[0])
@@ -124,14 +142,34 @@ def is_removed(reader: Consumer, offset: int) -> bool:
     return message is not None and (message.offset() or 0) > offset
 
 
-def compact(server: Server, probe: int) -> None:
+def beside_publisher(server: Server, name: str, work: Callable[[], float | None], *, compares_later: bool = False) -> None:
+    """Measures work on files that are not in the page cache. It may return when it has really begun."""
+    server.drop_cache()
+    with other_publisher(server.cluster) as samples:
+        time.sleep(2 if compares_later else 2 + BASELINE_SECONDS)
+        called = time.monotonic()
+        began = work() or called
+        ended = time.monotonic()
+        time.sleep(2 + BASELINE_SECONDS if compares_later else 0)
+    calm = ended + 2 if compares_later else called - BASELINE_SECONDS
+    usual, during = ([latency for sent, latency in samples if start <= sent <= end] for start, end in [(calm, calm + BASELINE_SECONDS), (began, ended)])
+    server.report(f"{name}: usually {summary(usual)}; meanwhile {summary(during)}")
+    server.record(f"{name}, s", ended - began)
+    server.record(f"{name}: p99 of the publisher, ms", percentile(during, 0.99))
+    server.record(f"{name}: over its usual p99", percentile(during, 0.99) / percentile(usual, 0.99))
+
+
+def read_all(cluster: Cluster, messages: int) -> None:
+    """Another process, because Python would delay the publisher. On a machine of its own, it would take no CPU time from the server."""
+    options = ["-C", "-q", "-t", TOPIC, "-o", "beginning", "-c", str(messages), "-f", "", "-X", "queued.max.messages.kbytes=1000000"]
+    run(["nice", "-n", "19", "kcat", "-b", cluster.servers, *options, "-X", "queued.min.messages=1000000"])
+
+
+def compact(server: Server, probe: int) -> float:
     """Both systems rewrite the oldest messages first. They have finished when the last replaced message, `probe`, is gone."""
     cluster = server.cluster
     settings = {"bootstrap.servers": cluster.servers, "group.id": "probe", "enable.auto.commit": False}
-    with other_publisher(cluster) as samples, closing(Consumer({**settings, "fetch.wait.max.ms": 10})) as reader:
-        time.sleep(BASELINE_SECONDS)
-        warm = time.monotonic()
-        time.sleep(BASELINE_SECONDS)
+    with closing(Consumer({**settings, "fetch.wait.max.ms": 10})) as reader:
         before_mib = peak_mib = server.anonymous_mib()
         before_bytes = server.io_bytes()
         switched = began = time.monotonic()
@@ -145,13 +183,8 @@ def compact(server: Server, probe: int) -> None:
             if time.monotonic() - switched > WAIT_SECONDS_MAX:
                 raise TimeoutError(f"offset {probe} is still there after {WAIT_SECONDS_MAX} s")
             time.sleep(0.05)
-        ended = time.monotonic()
-    server.report(f"compacted in {ended - began:.1f} s, after {began - switched:.1f} s until it began")
-    server.report(f"moved {(server.io_bytes() - before_bytes) // MIB} MiB in reads and writes")
-    server.report(f"anonymous memory {before_mib:.0f} MiB before, at most {peak_mib - before_mib:.0f} MiB more during")
-    for name, start, end in [("before", warm, switched), ("during", began, ended)]:
-        latencies = [latency for sent, latency in samples if start <= sent <= end]
-        server.report(f"other publisher {name}: {summary(latencies) if latencies else 'too short'}")
+    server.record("compaction: additional memory, MiB", peak_mib - before_mib)
+    return began
 
 
 def get(connection: socket.socket, path: str) -> tuple[float, bytes]:
@@ -205,8 +238,8 @@ def read(server: Server, offsets: dict[int, int]) -> None:
                 if b'"offset":%d,' % expected not in body:
                     raise RuntimeError(f"{path} lacks offset {expected}: {body!r}")
                 times.append(seconds)
-    server.report(f"read by key: {summary(by_key)}")
-    server.report(f"read by offset: {summary(by_offset)}")
+    server.record("read by key, p50 in ms", percentile(by_key, 0.5))
+    server.record("read by offset, p50 in ms", percentile(by_offset, 0.5))
 
 
 def measure(cluster: Cluster, messages: int, keys: int, value_bytes: int) -> None:
@@ -215,13 +248,15 @@ def measure(cluster: Cluster, messages: int, keys: int, value_bytes: int) -> Non
     load(cluster, messages, keys, value_bytes)
     server = Server(cluster)
     server.wait_until_idle()
+    beside_publisher(server, "cold read", lambda: read_all(cluster, messages))
     if cluster.name == "hcube":
+        beside_publisher(server, "check of all files", lambda: server.command("cluster", "scrub"))
         # Otherwise the compaction could reuse memory that is left from loading. Kafka's heap has a fixed size.
         faults = Faults(cluster, 0)
         faults.restart(faults.peers()[0]["label"])
         server = Server(cluster)
     server.report(f"loaded, {server.disk_mib()} MiB on disk")
-    compact(server, probe=messages)
+    beside_publisher(server, "compaction", lambda: compact(server, probe=messages))
     server.wait_until_idle()
     left = [(message.key() or b"", message.offset() or 0) for message in cluster.messages(TOPIC)]
     offsets = {int(key): offset for key, offset in left[:-2]}
@@ -230,23 +265,34 @@ def measure(cluster: Cluster, messages: int, keys: int, value_bytes: int) -> Non
         raise RuntimeError(f"expected one message for each of {keys} keys, and two at the end")
     if cluster.name == "hcube" and read_first_key(server):
         read(server, offsets)
+    if cluster.name == "hcube":
+        # From its first moments on, each publish waits for both peers.
+        beside_publisher(server, "copy to a new peer", lambda: server.command("local", "add"), compares_later=True)
+
+
+def cell(values: list[float]) -> str:
+    return f"{statistics.median(values):.3g} ({min(values):.3g} to {max(values):.3g})" if values else ""
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/bench/compaction")
-    parser.add_argument("--mib", type=int, default=10240)
+    parser = argparse.ArgumentParser(prog="tests/bench/background")
+    parser.add_argument("--mib", type=int, default=4096)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=1024)
     parser.add_argument("--systems", nargs="+", choices=["kafka", "hcube"], default=["kafka", "hcube"])
+    parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     messages = options.mib * MIB // options.value_bytes
     if messages < options.keys:
         parser.error(f"{messages} messages are too few for {options.keys} keys; raise --mib or lower --value-bytes")
     print(f"{run([HCUBE, '--version']).strip()}, {next(TOOLS.glob('tools/kafka_*.jar')).stem}")
     print(f"{messages} messages of {options.value_bytes} bytes with {options.keys} keys")
-    for system in options.systems:
+    for system in options.systems * options.rounds:
         with hcube(1) if system == "hcube" else kafka(1, JVM) as cluster:
             measure(cluster, messages, options.keys, options.value_bytes)
+    print("| | hcube | Kafka |\n|---|---|---|")
+    for title, values in FIGURES.items():
+        print(f"| {title} | {cell(values['hcube'])} | {cell(values['Kafka'])} |")
 
 
 if __name__ == "__main__":
