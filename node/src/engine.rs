@@ -25,7 +25,7 @@ mod core_thread;
 mod deadline;
 mod deletion_thread;
 mod fatal;
-mod io_throttle;
+mod io_scheduler;
 mod log_thread;
 mod maintenance;
 mod readers;
@@ -43,6 +43,7 @@ use hcube_coordinator::Coordinator;
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::MemberIdentity;
+use hcube_log::schedule::DiskShare;
 use hcube_log::{Log, OpenError};
 use hcube_objects::ObjectStores;
 use hcube_storage::Storage;
@@ -60,7 +61,7 @@ use crate::own_addresses;
 use archive_thread::ArchiveThread;
 use clock::Clock;
 use core_thread::{Core, Outputs};
-use io_throttle::IoThrottle;
+use io_scheduler::IoScheduler;
 use log_thread::{LogJob, LogThread};
 use maintenance::MaintenanceThread;
 use readers::ReadQueue;
@@ -101,7 +102,7 @@ pub(crate) struct Engine {
     core: CoreRuntime,
     /// Set when the engine is dropped without [`Engine::stop`]: nothing more is written, as after a crash.
     abandoned: Arc<AtomicBool>,
-    throttle: Arc<IoThrottle>,
+    scheduler: Arc<IoScheduler>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -143,31 +144,34 @@ impl Engine {
         );
 
         let mut threads = Threads::default();
-        let throttle = Arc::new(IoThrottle::default());
+        let scheduler = Arc::new(IoScheduler::default());
         let (reads, read_queue) = mpsc::channel();
         let (maintenance, maintenance_queue) = mpsc::channel();
-        let log_jobs = threads.spawn_log(log, &inputs, metrics, &abandoned, &throttle)?;
+        let log_jobs = threads.spawn_log(log, &inputs, metrics, &abandoned, &scheduler)?;
         let read_queue = ReadQueue::new(read_queue, Arc::clone(metrics), config.read_bytes_max);
         for _ in 0..READER_THREADS {
             let (queue, storage, inputs) = (read_queue.clone(), Arc::clone(&storage), inputs.clone());
-            threads.spawn("reader", move || readers::run(&queue, &storage, &inputs))?;
+            threads.spawn_scheduled("reader", &scheduler, move || readers::run(&queue, &storage, &inputs))?;
         }
         let maintenance_thread = MaintenanceThread {
             jobs: maintenance_queue,
             storage: Arc::clone(&storage),
             core: inputs.clone(),
             metrics: Arc::clone(metrics),
-            throttle: Arc::clone(&throttle),
+            scheduler: Arc::clone(&scheduler),
         };
-        threads.spawn("maintenance", move || maintenance_thread.run())?;
-        let pace = Arc::clone(&throttle);
-        threads.spawn("deletion", move || deletion_thread::run(&deleted, &pace))?;
+        threads.spawn_scheduled("maintenance", &scheduler, move || maintenance_thread.run())?;
+        let pace = Arc::clone(&scheduler);
+        threads.spawn_scheduled("deletion", &scheduler, move || deletion_thread::run(&deleted, &pace))?;
         let (compactions, steps) = mpsc::channel();
-        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
-        threads.spawn("compaction", move || compaction_thread::run(&steps, &files, &core, &pace))?;
+        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&scheduler));
+        threads.spawn_scheduled("compaction", &scheduler, move || {
+            compaction_thread::run(&steps, &files, &core, &pace)
+        })?;
         let (repairs, jobs) = mpsc::channel();
-        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&throttle));
-        threads.spawn("scrub", move || scrub_thread::run(&jobs, &files, &core, &pace))?;
+        let (files, core, pace) = (Arc::clone(&storage), inputs.clone(), Arc::clone(&scheduler));
+        threads
+            .spawn_scheduled("scrub", &scheduler, move || scrub_thread::run(&jobs, &files, &core, &pace))?;
         let coordinator = threads.spawn_coordinator(config, &meta, &inputs, metrics)?;
         let (archive, messages) = mpsc::channel();
         let archive_thread = ArchiveThread {
@@ -191,12 +195,12 @@ impl Engine {
             compactions,
             links,
             storage,
-            throttle: Arc::clone(&throttle),
+            scheduler: Arc::clone(&scheduler),
             metrics: Arc::clone(metrics),
         };
         let core = Core::new(peer, clock, config.tick_ms, input_queue, outputs, status_sender, meta_sender);
         threads.spawn("core", move || core_thread::run(&runtime, core))?;
-        Ok(Self { handle, meta, inputs, core: core_thread, abandoned, throttle, threads: threads.0 })
+        Ok(Self { handle, meta, inputs, core: core_thread, abandoned, scheduler, threads: threads.0 })
     }
 
     /// Handles requests of clients.
@@ -227,7 +231,7 @@ impl Engine {
     /// Completes all writes and ends every thread. Blocks.
     pub fn stop(mut self) {
         self.inputs.send(CoreInput::Stop);
-        self.throttle.shut_down();
+        self.scheduler.shut_down();
         for thread in std::mem::take(&mut self.threads) {
             // A panic has aborted the process already.
             let _ended = thread.join();
@@ -242,7 +246,7 @@ impl Drop for Engine {
             // glibc can crash if a thread ends while it is detached.
             self.threads.clear();
             self.abandon();
-            self.throttle.shut_down();
+            self.scheduler.shut_down();
             self.inputs.send(CoreInput::Stop);
         }
     }
@@ -301,14 +305,14 @@ impl Threads {
         inputs: &CoreSender,
         metrics: &Arc<Metrics>,
         abandoned: &Arc<AtomicBool>,
-        throttle: &Arc<IoThrottle>,
+        scheduler: &Arc<IoScheduler>,
     ) -> Result<mpsc::Sender<LogJob<RealDisk>>, Error> {
         let (log_jobs, log_queue) = mpsc::channel();
         let (preallocations, preallocation_queue) = mpsc::channel();
         let preallocated = log_jobs.clone();
-        let segments_throttle = Arc::clone(throttle);
+        let segments_scheduler = Arc::clone(scheduler);
         self.spawn("segments", move || {
-            log_thread::preallocate_segments(&preallocation_queue, &preallocated, &segments_throttle);
+            log_thread::preallocate_segments(&preallocation_queue, &preallocated, &segments_scheduler);
         })?;
         let log_thread = LogThread::new(
             log,
@@ -317,7 +321,7 @@ impl Threads {
             inputs.clone(),
             Arc::clone(metrics),
             Arc::clone(abandoned),
-            Arc::clone(throttle),
+            Arc::clone(scheduler),
         );
         self.spawn("log", move || log_thread.run())?;
         Ok(log_jobs)
@@ -344,6 +348,20 @@ impl Threads {
             );
         })?;
         Ok(coordinator)
+    }
+
+    /// Starts a thread that leaves the disk to the log.
+    fn spawn_scheduled(
+        &mut self,
+        name: &'static str,
+        scheduler: &Arc<IoScheduler>,
+        run: impl FnOnce() + Send + 'static,
+    ) -> Result<(), Error> {
+        let scheduler = Arc::clone(scheduler);
+        self.spawn(name, move || {
+            scheduler.enter(DiskShare::Spare);
+            run();
+        })
     }
 
     /// Starts a thread. If it panics, the process is aborted, because the other threads depend on it.

@@ -11,9 +11,11 @@ pub(crate) const BLOCK_BYTES: usize = 4096;
 mod deleted;
 #[cfg(any(test, feature = "faulty"))]
 pub mod faulty;
+mod pace;
 mod real;
 
 pub use deleted::DeletedFile;
+pub use pace::{DiskPace, DiskPiece, set_pace};
 pub use real::{LockError, RealDisk};
 
 pub trait Disk: Clone + fmt::Debug + Send + Sync + 'static {

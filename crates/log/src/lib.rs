@@ -18,6 +18,7 @@ mod ops;
 mod reader;
 mod recovery;
 mod scan;
+pub mod schedule;
 mod segment;
 pub mod small_file;
 pub mod sorted;

@@ -77,7 +77,6 @@ impl Filter<'_> {
 /// Writes the rows of one chunk, and joins its holes.
 struct ChunkWriter<'w, D: Disk> {
     file: &'w mut SortedWriter<D>,
-    throttle: &'w mut dyn FnMut(u64),
     /// Counts what was written.
     chunk: Chunk,
     /// The offset after the last row that was written.
@@ -98,40 +97,37 @@ impl<D: Disk> ChunkWriter<'_, D> {
 
     fn write(&mut self, row: Row, batch: &Batch) -> io::Result<()> {
         let row = Row { records: batch.records_count(), batch: batch.bytes().clone(), ..row };
-        (self.throttle)(row.batch.len() as u64);
         let greatest_ms = greatest_timestamp_ms(&row.batch, row.timestamp_ms);
         self.chunk.greatest_ms = self.chunk.greatest_ms.zip(greatest_ms).map(|(one, other)| one.max(other));
         self.chunk.bytes += row.batch.len() as u64;
         self.chunk.holes += u64::from(row.records - batch.messages_count());
         self.next = row.end_offset();
         self.file.append(&row)?;
-        (self.throttle)(0);
         Ok(())
     }
 }
 
 impl<D: Disk> Storage<D> {
-    /// Executes a step. `throttle` is called with the number of bytes before each write, and with 0 after it and before each batch is examined.
-    /// It may block, and ends the step by returning false.
+    /// Executes a step. It ends early if `may_proceed` returns false.
     ///
     /// # Errors
     /// If a record is damaged or cannot be read, or the file cannot be written. Then the file does not exist, and the pass has ended.
     pub fn compact(
         &self,
         step: &CompactionStep,
-        mut throttle: impl FnMut(u64) -> bool,
+        mut may_proceed: impl FnMut() -> bool,
     ) -> Result<StepResult, String> {
         let mut kept = self.mapped.lock();
         let mapped = match (&step.dirty, kept.take()) {
             (Some(dirty), before) => {
                 drop(before);
-                self.map_keys(step, dirty.clone(), &mut throttle).map_err(|error| error.to_string())?
+                self.map_keys(step, dirty.clone(), &mut may_proceed).map_err(|error| error.to_string())?
             }
             (None, mapped) => mapped.ok_or("the map of the keys is gone")?,
         };
         let filter =
             Filter { mapped: &mapped, hasher: self.hasher, horizon: step.horizon, aborted: &step.aborted };
-        let result = self.rewrite(step, &filter, &mut throttle).map_err(|error| error.to_string())?;
+        let result = self.rewrite(step, &filter, &mut may_proceed).map_err(|error| error.to_string())?;
         *kept = result.continues_at.map(|_| mapped);
         Ok(result)
     }
@@ -140,7 +136,7 @@ impl<D: Disk> Storage<D> {
         &self,
         step: &CompactionStep,
         mut offsets: Range<u64>,
-        throttle: &mut impl FnMut(u64) -> bool,
+        may_proceed: &mut impl FnMut() -> bool,
     ) -> io::Result<Mapped> {
         let mut keys = KeyMap::new(offsets.end - offsets.start, self.key_map_bytes);
         let mut hashed = Vec::new();
@@ -157,7 +153,7 @@ impl<D: Disk> Storage<D> {
                 if row.base_offset >= offsets.end {
                     break;
                 }
-                proceed(throttle(0))?;
+                proceed(may_proceed())?;
                 if step.aborted.contains(batch.producer().id, row.end_offset())
                     && !failpoints::is_enabled(Failpoint::AbortedKeysMapped)
                 {
@@ -191,7 +187,7 @@ impl<D: Disk> Storage<D> {
         &self,
         step: &CompactionStep,
         filter: &Filter<'_>,
-        throttle: &mut impl FnMut(u64) -> bool,
+        may_proceed: &mut impl FnMut() -> bool,
     ) -> io::Result<StepResult> {
         let mapped = &filter.mapped.offsets;
         let end = if mapped.is_empty() { step.horizon } else { mapped.end };
@@ -208,7 +204,7 @@ impl<D: Disk> Storage<D> {
             }
             let is_replaced = filter.replaces_all(chunk) && chunk.holes < chunk.end - chunk.first;
             if !is_replaced {
-                if let Some(holes) = self.holes_if_unchanged(step, filter, (chunk, file), throttle)? {
+                if let Some(holes) = self.holes_if_unchanged(step, filter, (chunk, file), may_proceed)? {
                     // A chunk that was cut for a snapshot has an estimate.
                     result
                         .replaced
@@ -225,7 +221,6 @@ impl<D: Disk> Storage<D> {
             let location = ChunkLocation::File(step.file);
             let mut out = ChunkWriter {
                 file: file_writer,
-                throttle: &mut |bytes| _ = throttle(bytes),
                 chunk: Chunk { bytes: 0, holes: 0, greatest_ms: Some(NO_TIMESTAMP), location, ..*chunk },
                 next: chunk.first,
                 template: Row {
@@ -255,12 +250,12 @@ impl<D: Disk> Storage<D> {
         step: &CompactionStep,
         filter: &Filter<'_>,
         (chunk, file): (&Chunk, &SortedFileMeta),
-        throttle: &mut impl FnMut(u64) -> bool,
+        may_proceed: &mut impl FnMut() -> bool,
     ) -> io::Result<Option<u64>> {
         let mut holes = chunk.end - chunk.first;
         for row in self.batches(step, chunk.first..chunk.end, file, chunk) {
             let (row, batch) = row?;
-            proceed(throttle(0))?;
+            proceed(may_proceed())?;
             if filter.survivors(&row, &batch)?.is_some() {
                 return Ok(None);
             }

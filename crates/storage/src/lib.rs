@@ -157,15 +157,13 @@ impl<D: Disk> Storage<D> {
     /// Writes the records of a flush to a durable sorted file and encodes the state. Where possible, the file only
     /// refers to batches in log segments and pins these segments.
     ///
-    /// `throttle` is called with the number of bytes before each write, and may block.
-    ///
     /// # Errors
     /// If a record is damaged or cannot be read, or the file cannot be written. Then the file does not exist.
-    pub fn flush(&self, flush: Flush, mut throttle: impl FnMut(u64)) -> Result<Flushed, String> {
+    pub fn flush(&self, flush: Flush) -> Result<Flushed, String> {
         let file = if flush.inputs.is_empty() {
             None
         } else {
-            Some(self.write(&flush, &mut throttle).map_err(|error| error.to_string())?)
+            Some(self.write(&flush).map_err(|error| error.to_string())?)
         };
         let Flush { index, state, merged, .. } = flush;
         Ok(match state {
@@ -178,24 +176,20 @@ impl<D: Disk> Storage<D> {
         })
     }
 
-    fn write(&self, flush: &Flush, throttle: &mut impl FnMut(u64)) -> io::Result<SortedFileMeta> {
+    fn write(&self, flush: &Flush) -> io::Result<SortedFileMeta> {
         let Flush { file, inputs, .. } = flush;
         let merged = inputs.iter().filter(|input| matches!(input.source, BatchSource::File { .. }));
         self.check_space(merged.map(|input| input.bytes).sum())?;
         let segments = pinned::segments_to_pin(inputs, &self.reader, self.min_pinned_batch_bytes);
         if !segments.is_empty() {
             // Pinning needs hard links, which some file systems do not support. Then copy all batches.
-            if let Ok(written) = self.write_index(*file, inputs, &segments, throttle) {
+            if let Ok(written) = self.write_index(*file, inputs, &segments) {
                 return Ok(written);
             }
         }
         // Flushes are retried while the disk is full. Fail before writing anything.
         self.check_space(inputs.iter().map(|input| input.bytes).sum())?;
-        let rows = inputs.iter().flat_map(|input| self.rows(input)).map(|row| {
-            let (row, _) = row?;
-            throttle(row.batch.len() as u64);
-            Ok(row)
-        });
+        let rows = inputs.iter().flat_map(|input| self.rows(input)).map(|row| Ok(row?.0));
         sorted::write_sorted(&self.disk, *file, rows)
     }
 
@@ -205,16 +199,11 @@ impl<D: Disk> Storage<D> {
         file: SortedFileId,
         inputs: &[FlushInput],
         segments: &BTreeSet<u64>,
-        throttle: &mut impl FnMut(u64),
     ) -> io::Result<SortedFileMeta> {
         let rows = inputs.iter().flat_map(|input| self.rows(input)).map(|row| {
             let (row, position) = row?;
             let pinned =
                 position.and_then(|position| pinned::batch_position(position, row.batch.len(), segments));
-            // References are small. Throttling them would only make the flush longer and delay more publishes.
-            if pinned.is_none() {
-                throttle(row.batch.len() as u64);
-            }
             Ok((row, pinned))
         });
         let written = sorted::write_index(&self.disk, file, segments, rows)?;

@@ -46,12 +46,12 @@ impl<D: Disk> Storage<D> {
         std::mem::take(&mut *self.failed_reads.lock()).into_iter().map(RepairEvent::Failed).collect()
     }
 
-    /// `pause` is called between the reads of a check. It may block, and ends the check by returning false.
-    pub fn repair(&self, job: RepairJob, mut pause: impl FnMut() -> bool) -> Option<RepairEvent> {
+    /// `may_proceed` is called between the reads of a check. It ends the check by returning false.
+    pub fn repair(&self, job: RepairJob, mut may_proceed: impl FnMut() -> bool) -> Option<RepairEvent> {
         match job {
-            RepairJob::Check { file, chunks } => {
-                Some(RepairEvent::Checked(self.check(file, &chunks, &mut pause).filter(|_| pause())))
-            }
+            RepairJob::Check { file, chunks } => Some(RepairEvent::Checked(
+                self.check(file, &chunks, &mut may_proceed).filter(|_| may_proceed()),
+            )),
             RepairJob::ReadEntries { call, positions } => {
                 let data =
                     positions.iter().map_while(|position| self.entry_at(*position, None).ok()).collect();
@@ -96,7 +96,7 @@ impl<D: Disk> Storage<D> {
         &self,
         file: Option<SortedFileMeta>,
         chunks: &[(ShardId, FlushInput)],
-        pause: &mut dyn FnMut() -> bool,
+        may_proceed: &mut dyn FnMut() -> bool,
     ) -> Option<CheckedPart> {
         let mut checked = CheckedPart::default();
         if let Some(file) = file {
@@ -110,7 +110,7 @@ impl<D: Disk> Storage<D> {
                 note(&mut checked, &error)?;
             }
         } else {
-            let Some(segment) = self.reader.find_damage(pause) else { return Some(checked) };
+            let Some(segment) = self.reader.find_damage(may_proceed) else { return Some(checked) };
             checked.damage = Some(format!("log segment {segment} is damaged"));
         }
         for (shard, FlushInput { partition, first, source, .. }) in chunks {
@@ -126,7 +126,7 @@ impl<D: Disk> Storage<D> {
                     let mut next = *first;
                     while next < *end {
                         for row in self.file_rows(file, *partition, next..*end, u64::MAX) {
-                            pause().then_some(())?;
+                            may_proceed().then_some(())?;
                             next = match row {
                                 Ok(row) => row.end_offset(),
                                 Err(error) => {

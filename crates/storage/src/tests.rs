@@ -61,7 +61,7 @@ impl Fixture {
 
     fn in_file(&self, generation: u64, range: std::ops::Range<usize>) -> BatchSource {
         let end = 2 * range.end as u64;
-        let flushed = self.storage.flush(self.flush(generation, range), |_| ()).unwrap();
+        let flushed = self.storage.flush(self.flush(generation, range)).unwrap();
         BatchSource::File { file: flushed.file.unwrap(), end, newest_ms: u64::MAX }
     }
 }
@@ -130,7 +130,7 @@ fn timestamps_from_the_future_are_lowered() {
     assert_eq!(timestamps(read), [0, 100, 150, 150, 400]);
     // A merge writes the right ones.
     let input = FlushInput { partition: PARTITION, first: 0, bytes: 100, source };
-    let merged = f.storage.flush(flush(SHARD, 2, vec![input]), |_| ()).unwrap().file.unwrap();
+    let merged = f.storage.flush(flush(SHARD, 2, vec![input])).unwrap().file.unwrap();
     let merged = BatchSource::File { file: merged, end, newest_ms: u64::MAX };
     assert_eq!(timestamps(f.storage.read(&plan(0, vec![merged])).unwrap()), [0, 100, 150, 150]);
 }
@@ -188,7 +188,7 @@ fn deleted_and_damaged_records_cause_different_errors() {
     let (segment, _) = f.disk.files().into_iter().find(|(path, _)| path.contains("00001.")).unwrap();
     f.disk.flip_bit(&segment, u64::from(f.positions[1].offset) + 50, 3);
     assert!(matches!(f.storage.read(&plan(2, vec![f.in_log(1)])), Err(ReadError::Failed(_))));
-    assert!(f.storage.flush(f.flush(7, 0..3), |_| ()).is_err());
+    assert!(f.storage.flush(f.flush(7, 0..3)).is_err());
     assert!(!f.disk.files().iter().any(|(path, _)| path.ends_with("-7.sorted")));
 }
 
@@ -261,7 +261,7 @@ fn merging_combines_files_and_drops_deleted_records() {
     let state = ShardState::Slot(Box::new(slot));
     let merged = BTreeSet::from([first.id, second.id]);
     let merge = Flush { index: 13, state, merged, ..flush(SHARD, 3, inputs) };
-    let flushed = f.storage.flush(merge, |_| ()).unwrap();
+    let flushed = f.storage.flush(merge).unwrap();
 
     let file = flushed.file.unwrap();
     assert_eq!(flushed.files, BTreeSet::from([file.id]));
@@ -328,7 +328,7 @@ impl TwoShards {
 
     /// Flushes the log of a shard.
     fn flush(&mut self, of: usize) -> SortedFileMeta {
-        let file = self.storage.flush(self.planned_flush(of), |_| ()).unwrap().file.unwrap();
+        let file = self.storage.flush(self.planned_flush(of)).unwrap().file.unwrap();
         let index = self.inputs[of].len() as u64;
         let base = Base { index, term: 1, files: vec![file], keep_tail: true, ..Base::default() };
         self.log.write(&[Op::Base { shard: SHARDS[of], replica: ReplicaId(5), base }]).unwrap();
@@ -369,7 +369,7 @@ fn batches_remain_in_pinned_segments_until_little_is_live() {
     let source = BatchSource::File { file: files[1], end: f.inputs[1].len() as u64, newest_ms: u64::MAX };
     let run = FlushInput { partition: PARTITION, first: 0, bytes: 0, source };
     let merge = Flush { merged: [files[1].id].into(), ..flush(SHARDS[1], 2, vec![run]) };
-    let copy = f.storage.flush(merge, |_| ()).unwrap().file.unwrap();
+    let copy = f.storage.flush(merge).unwrap().file.unwrap();
     f.storage.remove(&[files[1].id]).unwrap();
     assert_eq!((f.names(".index"), f.names(".sorted"), f.names(".pinned")), (0, 1, 0));
     assert_eq!(f.read(1, copy), f.batches[1]);
@@ -378,7 +378,7 @@ fn batches_remain_in_pinned_segments_until_little_is_live() {
 #[test]
 fn batches_are_copied_if_pinning_is_not_worthwhile_or_fails() {
     let f = two_shards();
-    let flush = |storage: &Storage<_>, flush| storage.flush(flush, |_| ()).unwrap().file.unwrap();
+    let flush = |storage: &Storage<_>, flush| storage.flush(flush).unwrap().file.unwrap();
     let small = Storage::new(f.disk.clone(), f.log.reader());
     let whole = flush(&small, f.planned_flush(0));
     assert_eq!((f.names(".index"), f.names(".pinned")), (0, 0));
@@ -409,7 +409,7 @@ fn damage_in_a_pinned_segment_is_detected_and_not_copied() {
     f.disk.flip_bit(&path, u64::from(position.offset + position.length) - 9, 3);
     let source = BatchSource::File { file: files[1], end: f.inputs[1].len() as u64, newest_ms: u64::MAX };
     let run = FlushInput { partition: PARTITION, first: 0, bytes: 0, source: source.clone() };
-    assert!(f.storage.flush(flush(SHARDS[1], 2, vec![run]), |_| ()).is_err());
+    assert!(f.storage.flush(flush(SHARDS[1], 2, vec![run])).is_err());
     let read = f.storage.read(&plan(0, vec![source]));
     assert!(matches!(read, Err(ReadError::Failed(_))), "{read:?}");
 }

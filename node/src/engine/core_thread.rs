@@ -19,7 +19,7 @@ use tokio::task::yield_now;
 use super::archive_thread::ArchiveMessage;
 use super::clock::Clock;
 use super::deadline::DeadlineTimer;
-use super::io_throttle::IoThrottle;
+use super::io_scheduler::IoScheduler;
 use super::log_thread::LogJob;
 use super::maintenance::MaintenanceJob;
 use super::readers::ReadJob;
@@ -48,7 +48,7 @@ pub(super) struct Outputs {
     pub archive: Sender<ArchiveMessage>,
     pub links: Links,
     pub storage: Arc<Storage<RealDisk>>,
-    pub throttle: Arc<IoThrottle>,
+    pub scheduler: Arc<IoScheduler>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -374,7 +374,7 @@ impl Outputs {
 
     fn maintenance_job(&self, job: MaintenanceJob) {
         if !matches!(job, MaintenanceJob::Flush(_)) {
-            self.throttle.begin_urgent();
+            self.scheduler.begin_urgent();
         }
         if self.maintenance.send(job).is_ok() {
             self.metrics.enqueued(Queue::Maintenance);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hcube_log::disk::DeletedFile;
 
-use super::io_throttle::IoThrottle;
+use super::io_scheduler::IoScheduler;
 
 /// Files that may wait, each with a file descriptor. Further ones are freed at once.
 pub(super) const QUEUE_FILES: usize = 256;
@@ -18,15 +18,13 @@ const READER_POLL: Duration = Duration::from_millis(20);
 const READER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Frees files until all users of the disk have ended.
-pub(super) fn run(files: &Receiver<DeletedFile>, throttle: &IoThrottle) {
-    let mut budget = throttle.begin();
+pub(super) fn run(files: &Receiver<DeletedFile>, scheduler: &IoScheduler) {
     for file in files {
         let deadline = Instant::now() + READER_TIMEOUT;
-        while !throttle.is_disabled() {
-            let began = Instant::now();
+        while !scheduler.is_disabled() {
             match file.shrink() {
-                Ok(1..) => budget.pause_after(began.elapsed()),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock && began < deadline => {
+                Ok(1..) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline => {
                     sleep(READER_POLL)
                 }
                 Ok(0) | Err(_) => break,

@@ -20,7 +20,7 @@ use hcube_log::disk::Disk;
 use hcube_log::{Log, Op, PreallocatedSegment, Preallocation, WriteError};
 
 use super::fatal::fatal;
-use super::io_throttle::IoThrottle;
+use super::io_scheduler::IoScheduler;
 use crate::inbox::{CoreInput, CoreSender};
 use crate::metrics::{Metrics, Queue};
 
@@ -57,7 +57,7 @@ pub(super) enum LogJob<D: Disk> {
 pub(super) fn preallocate_segments<D: Disk>(
     requests: &Receiver<Preallocation<D>>,
     log: &Sender<LogJob<D>>,
-    throttle: &IoThrottle,
+    scheduler: &IoScheduler,
 ) {
     // The active segment may be almost full at the start, so the first preallocation is not throttled.
     let mut is_throttled = false;
@@ -66,10 +66,10 @@ pub(super) fn preallocate_segments<D: Disk>(
             if is_throttled {
                 thread::sleep(ZERO_FILL_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20)));
             }
-            if throttle.is_shut_down() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+            if scheduler.is_shut_down() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
         });
         is_throttled = true;
-        if throttle.is_shut_down() {
+        if scheduler.is_shut_down() {
             return;
         }
         if log.send(LogJob::Preallocated(segment)).is_err() {
@@ -85,7 +85,7 @@ pub(super) struct LogThread<D: Disk> {
     core: CoreSender,
     metrics: Arc<Metrics>,
     abandoned: Arc<AtomicBool>,
-    throttle: Arc<IoThrottle>,
+    scheduler: Arc<IoScheduler>,
     /// Pending writes. Those that remain after a batch wait for disk space.
     pending: VecDeque<Write>,
     idle: bool,
@@ -107,12 +107,11 @@ impl<D: Disk> LogThread<D> {
         core: CoreSender,
         metrics: Arc<Metrics>,
         abandoned: Arc<AtomicBool>,
-        throttle: Arc<IoThrottle>,
+        scheduler: Arc<IoScheduler>,
     ) -> Self {
         let last_check = Instant::now();
         let pending = VecDeque::new();
         let last_check_bytes = log.written_bytes();
-        throttle.set_log_bytes(last_check_bytes);
         Self {
             log,
             jobs,
@@ -120,7 +119,7 @@ impl<D: Disk> LogThread<D> {
             core,
             metrics,
             abandoned,
-            throttle,
+            scheduler,
             pending,
             idle: false,
             last_check,
@@ -204,14 +203,11 @@ impl<D: Disk> LogThread<D> {
         }
         self.idle = false;
         self.last_write = Instant::now();
-        self.throttle.set_log_bytes(self.log.written_bytes());
         if sync {
             let began = self.last_write;
-            self.throttle.set_syncing(true);
-            if let Err(error) = self.log.sync() {
+            if let Err(error) = self.scheduler.sync(|| self.log.sync()) {
                 return self.failed("the write-ahead log failed", &error);
             }
-            self.throttle.set_syncing(false);
             self.metrics.wal_fsync_seconds.observe(began.elapsed().as_secs_f64());
             self.metrics.wal_fsync_writes.observe(f64::from(u32::try_from(done.len()).unwrap_or(u32::MAX)));
         }
@@ -268,6 +264,7 @@ impl<D: Disk> LogThread<D> {
         let elapsed = now - std::mem::replace(&mut self.last_check, now);
         let written = self.log.written_bytes();
         let grown = written - std::mem::replace(&mut self.last_check_bytes, written);
+        self.scheduler.set_log_rate((grown as f64 / elapsed.max(CHECK_INTERVAL).as_secs_f64()) as u64);
         self.log.set_write_heavy(grown as f64 >= WRITE_HEAVY_BYTES_PER_S * elapsed.as_secs_f64());
         let stats = self.log.stats();
         if stats.reclaimable_segments > 0 {
@@ -296,7 +293,7 @@ impl<D: Disk> LogThread<D> {
             self.core.event(Event::Disk { pressure, full });
         }
         let stats = self.log.stats();
-        self.throttle.set_disabled(full || stats.sealed_segments >= UNTHROTTLED_SEGMENTS);
+        self.scheduler.set_disabled(full || stats.sealed_segments >= UNTHROTTLED_SEGMENTS);
         self.metrics.update_log(&stats);
         self.report_space(now);
     }
@@ -397,7 +394,7 @@ mod tests {
         queued(&mut fixture);
         fixture
             .threads
-            .push(thread::spawn(move || preallocate_segments(&requests, &results, &IoThrottle::default())));
+            .push(thread::spawn(move || preallocate_segments(&requests, &results, &IoScheduler::default())));
         fixture.threads.push(thread::spawn(move || log_thread.run()));
         fixture
     }

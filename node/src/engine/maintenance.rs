@@ -11,9 +11,10 @@ use hcube_broker::request::StoredBatch;
 use hcube_broker::{Event, Flush, Flushed, PartitionId};
 use hcube_log::SortedFileId;
 use hcube_log::disk::RealDisk;
+use hcube_log::schedule::DiskShare;
 use hcube_storage::Storage;
 
-use super::io_throttle::IoThrottle;
+use super::io_scheduler::IoScheduler;
 use crate::inbox::CoreSender;
 use crate::metrics::{Metrics, Queue};
 
@@ -36,7 +37,7 @@ pub(super) struct MaintenanceThread {
     pub storage: Arc<Storage<RealDisk>>,
     pub core: CoreSender,
     pub metrics: Arc<Metrics>,
-    pub throttle: Arc<IoThrottle>,
+    pub scheduler: Arc<IoScheduler>,
 }
 
 impl MaintenanceThread {
@@ -54,7 +55,7 @@ impl MaintenanceThread {
     fn execute(&self, job: MaintenanceJob) {
         self.metrics.dequeued(Queue::Maintenance);
         if !matches!(job, MaintenanceJob::Flush(_)) {
-            self.throttle.end_urgent();
+            self.scheduler.end_urgent();
         }
         match job {
             MaintenanceJob::Flush(flush) => self.flush(flush),
@@ -75,8 +76,9 @@ impl MaintenanceThread {
 
     fn flush(&self, flush: Flush) {
         let (shard, merged) = (flush.shard, flush.merged.len());
-        let mut budget = self.throttle.begin();
-        let result = self.storage.flush(flush, |bytes| budget.acquire(bytes));
+        self.scheduler.enter(DiskShare::Steady);
+        let result = self.storage.flush(flush);
+        self.scheduler.enter(DiskShare::Spare);
         match &result {
             Ok(Flushed { file, state, .. }) => {
                 let (bytes, state_bytes) = (file.map_or(0, |file| file.bytes), state.len());

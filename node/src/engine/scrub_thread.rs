@@ -1,42 +1,29 @@
-//! The thread that checks files. It leaves the disk to a busy log for most of the time.
+//! The thread that checks files.
 
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant};
 
 use hcube_broker::Event;
 use hcube_broker::damage::{DamageReport, RepairEvent, RepairJob};
 use hcube_log::disk::RealDisk;
 use hcube_storage::Storage;
 
-use super::io_throttle::IoThrottle;
+use super::io_scheduler::IoScheduler;
 use crate::inbox::CoreSender;
-
-/// The work between two pauses.
-const SLICE: Duration = Duration::from_millis(10);
 
 /// Executes jobs until the core has ended.
 pub(super) fn run(
     jobs: &Receiver<RepairJob>,
     storage: &Storage<RealDisk>,
     core: &CoreSender,
-    throttle: &IoThrottle,
+    scheduler: &IoScheduler,
 ) {
-    for job in jobs.iter().take_while(|_| !throttle.is_shut_down()) {
-        let mut budget = throttle.begin();
-        let mut began = Instant::now();
-        let pause = || {
-            if began.elapsed() >= SLICE {
-                budget.pause_after(began.elapsed());
-                began = Instant::now();
-            }
-            !throttle.is_shut_down()
-        };
-        let Some(event) = storage.repair(job, pause) else { continue };
+    for job in jobs.iter().take_while(|_| !scheduler.is_shut_down()) {
+        let Some(event) = storage.repair(job, || !scheduler.is_shut_down()) else { continue };
         match &event {
             RepairEvent::Checked(Some(checked)) if checked.damage.is_some() => {
                 tracing::info!(error = checked.damage, "a check has failed")
             }
-            RepairEvent::Checked(None) if !throttle.is_shut_down() => {
+            RepairEvent::Checked(None) if !scheduler.is_shut_down() => {
                 tracing::warn!("cannot open a sorted file; check its permissions and the limit of open files")
             }
             _ => {}

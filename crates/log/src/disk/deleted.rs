@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 
 use super::File;
+use super::pace::{self, DiskPiece};
 
 /// Bytes that one step frees.
 const STEP_BYTES: u64 = 2 << 20;
@@ -29,7 +30,7 @@ impl DeletedFile {
     pub fn shrink(&self) -> io::Result<u64> {
         self.0.try_lock()?;
         let left = self.0.len()?.saturating_sub(STEP_BYTES);
-        self.0.set_len(left)?;
+        pace::run(DiskPiece::Write(STEP_BYTES as usize), || self.0.set_len(left).map(|()| 0))?;
         Ok(left)
     }
 }

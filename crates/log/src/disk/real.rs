@@ -15,7 +15,7 @@ use rustix::io::{Errno, retry_on_intr};
 #[cfg(target_os = "linux")]
 use super::BLOCK_BYTES;
 use super::deleted::{DeletedFile, keep_readable};
-use super::{Disk, File, zero};
+use super::{Disk, File, pace, zero};
 
 /// A data directory, locked by one process at a time.
 #[derive(Debug, Clone)]
@@ -171,7 +171,7 @@ impl Disk for RealDisk {
 
 impl File for fs::File {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        FileExt::read_at(self, buf, at)
+        pace::read_at(self, buf, at)
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
@@ -191,7 +191,7 @@ impl File for fs::File {
         let flags = fcntl_getfl(self)?;
         match fcntl_setfl(self, flags | OFlags::DIRECT) {
             Ok(()) => {
-                let written = File::write_at(self, &aligned[start..], at);
+                let written = pace::write_at(self, &aligned[start..], at);
                 fcntl_setfl(self, flags)?;
                 match written {
                     Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
@@ -208,7 +208,7 @@ impl File for fs::File {
 
     #[cfg(not(target_os = "linux"))]
     fn write_direct_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        File::write_at(self, buf, at)
+        pace::write_at(self, buf, at)
     }
 
     #[cfg(not(target_os = "linux"))]

@@ -10,9 +10,9 @@ use crate::segment::{self, HEADER_BYTES};
 const READ_BYTES: usize = 256 << 10;
 
 impl<D: Disk> LogReader<D> {
-    /// The first segment in which a header or a durable frame is damaged. `pause` is called before each read, and ends the check by
+    /// The first segment in which a header or a durable frame is damaged. `may_proceed` is called before each read, and ends the check by
     /// returning false.
-    pub fn find_damage(&self, pause: &mut dyn FnMut() -> bool) -> Option<u64> {
+    pub fn find_damage(&self, may_proceed: &mut dyn FnMut() -> bool) -> Option<u64> {
         let end = *self.end.lock();
         let files: Vec<_> =
             self.files.read().iter().map(|(number, file)| (*number, Arc::clone(file))).collect();
@@ -26,7 +26,7 @@ impl<D: Disk> LogReader<D> {
             };
             // The block in which the log writes stays in the cache.
             file.evict(limit.saturating_sub(BLOCK_BYTES as u64).max(1));
-            let mut window = Window { file: &*file, limit, at: 0, bytes: Vec::new(), pause };
+            let mut window = Window { file: &*file, limit, at: 0, bytes: Vec::new(), may_proceed };
             let header = window
                 .get(0, HEADER_BYTES as usize)
                 .and_then(|raw| segment::decode_header(raw, number).ok()?);
@@ -35,7 +35,7 @@ impl<D: Disk> LogReader<D> {
             // Without a frame in the oldest segment, the chain would not show that any are missing.
             let is_blank = chain.is_none() && number < end.segment;
             if header.is_none_or(|header| header.bytes != length) || !is_whole || is_blank {
-                return pause().then_some(number);
+                return may_proceed().then_some(number);
             }
         }
         None
@@ -48,7 +48,7 @@ struct Window<'w, F> {
     limit: u64,
     at: u64,
     bytes: Vec<u8>,
-    pause: &'w mut dyn FnMut() -> bool,
+    may_proceed: &'w mut dyn FnMut() -> bool,
 }
 
 impl<F: File> Window<'_, F> {
@@ -57,7 +57,7 @@ impl<F: File> Window<'_, F> {
         if at + count as u64 > self.at + self.bytes.len() as u64 {
             self.at = at;
             self.bytes.resize(count.max(READ_BYTES).min(self.limit.checked_sub(at)? as usize), 0);
-            (self.pause)().then(|| self.file.read_exact_at(&mut self.bytes, at))?.ok()?;
+            (self.may_proceed)().then(|| self.file.read_exact_at(&mut self.bytes, at))?.ok()?;
         }
         self.bytes[(at - self.at) as usize..].get(..count)
     }

@@ -225,13 +225,13 @@ fn execute(
             counters.flushes += 1;
             counters.merges += u64::from(!flush.merged.is_empty());
             let (shard, file) = (flush.shard, flush.file);
-            let result = storage.flush(flush, |_| ());
+            let result = storage.flush(flush);
             counters.left_in_segments += u64::from(sorted::pinned_segments(disk, file).is_some());
             Event::Flushed { shard, result }
         }
         Job::Compact(step) => {
             counters.compaction_steps += 1;
-            Event::Compacted(storage.compact(&step, |_| true))
+            Event::Compacted(storage.compact(&step, || true))
         }
         Job::Receive(file, partition, batches, is_last) => {
             counters.received_batches += batches.len() as u64;

@@ -159,10 +159,10 @@ impl SinglePeer {
             Action::Read { token, plan } => Some(Event::ReadDone { token, result: self.storage.read(&plan) }),
             Action::Flush(flush) => {
                 let shard = flush.shard;
-                let result = self.storage.flush(flush, |_| ());
+                let result = self.storage.flush(flush);
                 Some(Event::Flushed { shard, result })
             }
-            Action::Compact(step) => Some(Event::Compacted(self.storage.compact(&step, |_| true))),
+            Action::Compact(step) => Some(Event::Compacted(self.storage.compact(&step, || true))),
             Action::RemoveFiles(files) => {
                 self.storage.remove(&files).expect("write to disk");
                 None
