@@ -41,6 +41,7 @@ use hcube_broker::coordinator::CoordinatorInput;
 use hcube_broker::{Peer, start};
 use hcube_coordinator::Coordinator;
 use hcube_core::meta::Meta;
+use hcube_log::buffers::BUFFERS;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::MemberIdentity;
 use hcube_log::schedule::DiskShare;
@@ -75,6 +76,8 @@ const RESERVED_SEGMENTS: u64 = 3;
 
 /// Number of threads that read from the disk.
 const READER_THREADS: usize = 4;
+/// Memory for the buffers of finished reads. The largest response to a consumer has this size.
+const FREE_BUFFER_BYTES_MAX: usize = 16 << 20;
 
 /// Errors of [`Engine::start`].
 #[derive(Debug, thiserror::Error)]
@@ -148,7 +151,9 @@ impl Engine {
         let (reads, read_queue) = mpsc::channel();
         let (maintenance, maintenance_queue) = mpsc::channel();
         let log_jobs = threads.spawn_log(log, &inputs, metrics, &abandoned, &scheduler)?;
-        let read_queue = ReadQueue::new(read_queue, Arc::clone(metrics), config.read_bytes_max);
+        let free_bytes = FREE_BUFFER_BYTES_MAX.min(config.read_bytes_max / 4);
+        BUFFERS.set_limit(free_bytes);
+        let read_queue = ReadQueue::new(read_queue, Arc::clone(metrics), config.read_bytes_max - free_bytes);
         for _ in 0..READER_THREADS {
             let (queue, storage, inputs) = (read_queue.clone(), Arc::clone(&storage), inputs.clone());
             threads.spawn_scheduled("reader", &scheduler, move || readers::run(&queue, &storage, &inputs))?;

@@ -24,6 +24,8 @@ use crate::{Action, Config, Event, Frame, Now};
 pub struct Peer {
     pub(crate) kernel: Kernel,
     pub(crate) parts: Components,
+    /// See [`Peer::take_activity`].
+    was_active: bool,
 }
 
 impl Peer {
@@ -42,7 +44,7 @@ impl Peer {
         seed: u64,
     ) -> Result<Self, StartError> {
         let kernel = Kernel::start(config, node, recovery, read, now, seed)?;
-        let mut peer = Self { parts: Components::new(&kernel), kernel };
+        let mut peer = Self { parts: Components::new(&kernel), kernel, was_active: true };
         if recovery.damage.is_some() {
             peer.parts.repair.log_was_damaged(now);
         }
@@ -53,7 +55,8 @@ impl Peer {
     /// Handles one event. [`Peer::take_actions`] returns the resulting actions. Calling it once after several events
     /// batches their results, for example into one log write and one message per follower.
     pub fn handle_event(&mut self, now: Now, event: Event) {
-        let Self { kernel, parts } = self;
+        self.was_active = self.was_active || !is_routine(&event) || self.kernel.env.vitals.has_symptoms();
+        let Self { kernel, parts, .. } = self;
         parts.router.detect_suspension(kernel.env.now, now);
         kernel.env.now = now;
         match event {
@@ -139,6 +142,11 @@ impl Peer {
         std::mem::take(&mut self.kernel.actions)
     }
 
+    /// Whether more than ticks and heartbeats has happened since the last call. Otherwise, [`Peer::status`] only changes slowly.
+    pub fn take_activity(&mut self) -> bool {
+        std::mem::take(&mut self.was_active) || self.kernel.env.vitals.has_symptoms()
+    }
+
     /// When the caller must send [`Event::Deadline`], on the clock of [`Now::mono_ms`]. At that time the peer sends the
     /// commit indexes to followers that have not received them with new entries, or ends the barrier of a checkpoint.
     pub fn next_deadline_ms(&self) -> Option<u64> {
@@ -162,7 +170,7 @@ impl Peer {
     }
 
     fn handle_frame(&mut self, from: NodeId, frame: Frame) {
-        let Self { kernel, parts } = self;
+        let Self { kernel, parts, .. } = self;
         kernel.heard(from, Some(&frame));
         match frame {
             Frame::Raft(envelopes) => {
@@ -226,6 +234,7 @@ impl Peer {
     }
 
     fn process_ready(&mut self, ready: Ready) {
+        self.was_active |= ready.write.is_some() || !ready.committed.is_empty() || !ready.roles.is_empty();
         self.kernel.send_raft(ready.messages);
         let write = ready.write.as_ref().map(|write| write.number);
         if let Some(write) = &ready.write {
@@ -253,6 +262,17 @@ impl Peer {
         ready.reads.into_iter().for_each(|read| self.kernel.read_confirmed(read));
         self.kernel.actions.extend(ready.fetches.into_iter().map(Action::Fetch));
     }
+}
+
+/// Whether an idle peer has such events too.
+fn is_routine(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Tick
+            | Event::Watch { .. }
+            | Event::EndWatch(_)
+            | Event::Frame { frame: Frame::Raft(_) | Frame::Pulse(_) | Frame::Clock { .. }, .. }
+    )
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::rng::Rng;
 use hcube_log::{Base, Entry, HardState, LogPosition, Op};
 use raft::eraftpb::{self, Message, MessageType};
-use raft::{RawNode, StateRole};
+use raft::{INVALID_ID, RawNode, StateRole};
 
 use crate::conf::{ConfChange, ConfHistory};
 use crate::entry::kind_of;
@@ -108,7 +108,9 @@ impl Shard {
         shard
     }
 
-    pub fn tick(&mut self, snapshot_ticks: u64, is_overloaded: bool) {
+    /// Returns whether there may be output.
+    pub fn tick(&mut self, snapshot_ticks: u64, is_overloaded: bool) -> bool {
+        let before = self.raw.raft.soft_state();
         self.ticks += 1;
         self.commits.write_soon();
         if self.leads() || self.can_campaign() {
@@ -120,6 +122,11 @@ impl Shard {
             self.tick_without_campaign();
         }
         self.fail_stuck_snapshots(snapshot_ticks);
+        let raft = &self.raw.raft;
+        raft.leader_id == INVALID_ID
+            || raft.soft_state() != before
+            || !raft.msgs.is_empty()
+            || self.commits.must_be_written()
     }
 
     pub fn step(&mut self, from: NodeId, envelope: Envelope) {

@@ -13,13 +13,14 @@ use hcube_log::{Base, HardState, LogPosition, Op, RecoveredShard};
 use crate::conf::ConfStep;
 use crate::restore::{Replayed, RestoreError};
 use crate::shard::{Forced, ReplicaStart, Shard, ShardOutput};
+use crate::shard_map::ShardMap;
 use crate::storage::{Located, SnapshotData, Store};
 use crate::{Config, Envelope, Follower, Outgoing, ProposeError, Proposed, Ready, Role, Write};
 
 /// The shards of one node.
 pub struct Shards {
     config: Config,
-    shards: BTreeMap<ShardId, Shard>,
+    shards: ShardMap<Shard>,
     /// Shards with possible output.
     active: BTreeSet<ShardId>,
     /// Operations of created and destroyed replicas since the last write.
@@ -39,7 +40,7 @@ impl Shards {
     pub fn new(config: Config, seed: u64) -> Self {
         Self {
             config,
-            shards: BTreeMap::new(),
+            shards: ShardMap::default(),
             active: BTreeSet::new(),
             pending_ops: Vec::new(),
             entry_counts: BTreeMap::new(),
@@ -135,11 +136,11 @@ impl Shards {
 
     /// Advances the time of all shards by one tick.
     pub fn tick(&mut self) {
-        let ids: Vec<_> = self.shards.keys().copied().collect();
-        let snapshot_ticks = self.config.snapshot_ticks;
-        let is_overloaded = self.is_overloaded;
-        for id in ids {
-            self.with(id, |shard| shard.tick(snapshot_ticks, is_overloaded));
+        for (id, shard) in self.shards.iter_mut() {
+            if shard.tick(self.config.snapshot_ticks, self.is_overloaded) {
+                shard.draw_election_timeout(&mut self.rng);
+                self.active.insert(*id);
+            }
         }
     }
 

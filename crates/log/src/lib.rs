@@ -8,6 +8,7 @@
 //! - [`sorted`] holds the files that records move into before their segments are deleted.
 //! - [`identity`] binds a disk to one incarnation of a node.
 
+pub mod buffers;
 pub mod disk;
 mod end_mark;
 mod error;

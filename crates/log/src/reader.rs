@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, RwLock};
 
+use crate::buffers::BUFFERS;
 use crate::disk::{Disk, File};
 use crate::frame::{self, FRAME_HEADER_BYTES, Parsed, Salt};
 use crate::ops::LogPosition;
@@ -63,11 +64,11 @@ impl<D: Disk> LogReader<D> {
         // Read the whole frame: the checksum covers header, data and padding.
         let head_bytes = u32::try_from(FRAME_HEADER_BYTES).expect("a header is small");
         let offset = position.offset.checked_sub(head_bytes).ok_or(io::ErrorKind::InvalidInput)?;
-        let mut raw = vec![0; frame::frame_bytes(position.length as usize)];
-        file.read_exact_at(&mut raw, offset.into())?;
+        let bytes = frame::frame_bytes(position.length as usize);
+        let raw = BUFFERS.filled(bytes, |raw| file.read_exact_at(raw, offset.into()))?;
         match frame::parse_at(&raw, Salt::new(self.salt, position.segment), offset) {
             Parsed::Valid(header, _) if header.length == position.length => {
-                let mut data = Bytes::from(raw);
+                let mut data = raw;
                 data.advance(FRAME_HEADER_BYTES);
                 data.truncate(position.length as usize);
                 Ok(data)

@@ -31,6 +31,8 @@ use crate::metrics::{Metrics, Queue};
 const BATCH_MAX: usize = 64;
 /// Minimum interval between status updates.
 const STATUS_EVERY: Duration = Duration::from_millis(50);
+/// Ticks between the updates of an idle peer.
+const IDLE_STATUS_TICKS: u32 = 5;
 /// Log a warning if the clock differs from the other peers' clocks by more than this.
 const CLOCK_OFFSET_MS_MAX: u64 = 5_000;
 /// Log a warning if the newest message of a slot is further ahead of most clocks than this.
@@ -82,7 +84,7 @@ pub(super) struct Core {
     status: watch::Sender<Arc<Status>>,
     /// Time of the last status update.
     status_updated: Instant,
-    /// An event has occurred since.
+    /// The peer was active since.
     status_is_stale: bool,
     /// The next status update does not wait for its interval.
     status_is_urgent: bool,
@@ -163,7 +165,6 @@ impl Core {
         };
         if let Some(input) = input {
             let Some(input) = input else { return false };
-            timer.mark_busy();
             let mut running = self.handle_input(input);
             let mut taken = 1;
             // Stop in time for the next tick, so that a burst of large reads does not delay heartbeats.
@@ -184,6 +185,9 @@ impl Core {
         let now = Instant::now();
         self.was_idle = self.was_idle || self.inputs.is_empty();
         if now >= self.next_tick {
+            // Before the tick, in which Raft may forget which followers are active.
+            self.status_is_stale |= now >= self.status_updated + IDLE_STATUS_TICKS * self.tick;
+            self.publish_status(now);
             if !std::mem::take(&mut self.was_idle) {
                 self.handle_event(Event::Busy);
             }
@@ -198,6 +202,10 @@ impl Core {
         if self.peer.next_deadline_ms().is_some_and(|at_ms| self.clock.instant(at_ms) <= now) {
             self.handle_event(Event::Deadline);
             self.process_actions();
+        }
+        if self.peer.take_activity() {
+            self.status_is_stale = true;
+            timer.mark_busy();
         }
         self.publish_status(now);
         true
@@ -221,12 +229,11 @@ impl Core {
                 self.replies.insert(id, reply);
                 self.handle_event(Event::Request { id, request, timeout_ms, connection });
             }
-            // Watches do not change the status.
             CoreInput::Watch { id, request, reply } => {
                 self.watches.insert(id, reply);
-                self.peer.handle_event(self.clock.now(), Event::Watch { id, request });
+                self.handle_event(Event::Watch { id, request });
             }
-            CoreInput::EndWatch(id) => self.peer.handle_event(self.clock.now(), Event::EndWatch(id)),
+            CoreInput::EndWatch(id) => self.handle_event(Event::EndWatch(id)),
             CoreInput::Invitation { incarnation, reply } => {
                 // The receiver may be gone if the connection has just closed.
                 let _gone = reply.send(self.peer.invitation(incarnation));
@@ -237,7 +244,6 @@ impl Core {
     }
 
     fn handle_event(&mut self, event: Event) {
-        self.status_is_stale = true;
         // Kafka's clients ask for another leader as soon as they lose one, and then not for a second.
         self.status_is_urgent |= matches!(event, Event::LinkDown(_));
         self.peer.handle_event(self.clock.now(), event);
@@ -307,7 +313,7 @@ impl Core {
 
     fn publish_status(&mut self, now: Instant) {
         let is_urgent = std::mem::take(&mut self.status_is_urgent);
-        if !self.status_is_stale || (!is_urgent && now < self.status_updated + STATUS_EVERY) {
+        if !is_urgent && (!self.status_is_stale || now < self.status_updated + STATUS_EVERY) {
             return;
         }
         let status = Arc::new(self.peer.status());

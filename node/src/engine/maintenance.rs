@@ -10,6 +10,7 @@ use std::time::Duration;
 use hcube_broker::request::StoredBatch;
 use hcube_broker::{Event, Flush, Flushed, PartitionId};
 use hcube_log::SortedFileId;
+use hcube_log::buffers::BUFFERS;
 use hcube_log::disk::RealDisk;
 use hcube_log::schedule::DiskShare;
 use hcube_storage::Storage;
@@ -18,7 +19,7 @@ use super::io_scheduler::IoScheduler;
 use crate::inbox::CoreSender;
 use crate::metrics::{Metrics, Queue};
 
-/// After this long without jobs, the thread looks for pinned log segments that are mostly unused.
+/// After this long without jobs, the thread frees buffers, and looks for pinned log segments that are mostly unused.
 const IDLE_AFTER: Duration = Duration::from_millis(500);
 
 /// A job, executed in order.
@@ -46,7 +47,10 @@ impl MaintenanceThread {
         loop {
             match self.jobs.recv_timeout(IDLE_AFTER) {
                 Ok(job) => self.execute(job),
-                Err(RecvTimeoutError::Timeout) => self.report_underused_segment(),
+                Err(RecvTimeoutError::Timeout) => {
+                    BUFFERS.trim();
+                    self.report_underused_segment();
+                }
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }

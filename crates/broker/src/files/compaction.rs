@@ -160,7 +160,7 @@ impl Compactions {
         if erasure.begin_round(cx.env.now.mono_ms, cx.env.config.erasure_interval_ms) {
             cx.actions.push(Action::RenewLog);
         }
-        for (shard, replica) in &cx.replicas.slots {
+        for (shard, replica) in cx.replicas.slots.iter() {
             for (partition, _) in replica.slot.partitions().filter(|(_, state)| state.has_compaction_work()) {
                 self.add_due((*shard, partition), cx.env.now.mono_ms);
             }

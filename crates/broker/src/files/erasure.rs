@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hcube_consensus::ShardMap;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ShardId, TopicId};
 use hcube_core::meta::Meta;
@@ -17,7 +18,7 @@ use crate::slot::{Chunk, ChunkLocation};
 /// A topic starts a round at most this many times within its lag.
 const ROUNDS_PER_LAG: u64 = 10;
 
-type Slots = BTreeMap<ShardId, SlotReplica>;
+type Slots = ShardMap<SlotReplica>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Erasure {
@@ -81,10 +82,10 @@ impl Erasure {
     pub fn observe(&mut self, meta: &Meta, slots: &Slots, last_state_id: u64) {
         self.files
             .retain(|file, _| slots.get(&file.shard).is_some_and(|replica| replica.files.contains_key(file)));
-        let replicas = (last_state_id, slots.len());
+        let replicas = (last_state_id, slots.keys().len());
         let observed = |(topic, lag_ms)| (topic, ObservedTopic { lag_ms, replicas, log_starts: Vec::new() });
         let mut topics: BTreeMap<_, _> = meta.compaction_deadlines().map(observed).collect_tree();
-        for (shard, replica) in slots {
+        for (shard, replica) in slots.iter() {
             for ((id, _), state) in replica.slot.partitions() {
                 if let Some(topic) = topics.get_mut(&id) {
                     topic.log_starts.push((*shard, state.log_start()));

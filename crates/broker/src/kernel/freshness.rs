@@ -57,14 +57,15 @@ pub(crate) struct Freshness {
 impl Freshness {
     /// Call it once per tick. Only a leader has `followers`.
     pub fn update(&mut self, indexes: Indexes, followers: Option<Vec<Follower>>, tick: u64) {
-        let mut before = std::mem::take(&mut self.followers);
+        self.followers.retain(|id, _| followers.iter().flatten().any(|follower| follower.replica == *id));
         if let Some(followers) = followers {
             self.leader_commit = indexes.commit;
             for follower in followers {
-                let (mut catch_up, active_tick) = before.remove(&follower.replica).unwrap_or_default();
+                let (catch_up, active_tick) = self.followers.entry(follower.replica).or_default();
                 catch_up.update(follower.matched, indexes.commit, tick);
-                let active_tick = if follower.active { tick } else { active_tick };
-                self.followers.insert(follower.replica, (catch_up, active_tick));
+                if follower.active {
+                    *active_tick = tick;
+                }
             }
         }
         self.own.update(indexes.applied, self.leader_commit, tick);

@@ -5,7 +5,7 @@ pub(crate) mod unreadable;
 
 use std::collections::BTreeMap;
 
-use hcube_consensus::{ProposeError, Proposed, Shards};
+use hcube_consensus::{ProposeError, Proposed, ShardMap, Shards};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::record::Batch;
@@ -119,7 +119,7 @@ impl SlotReplica {
 
 pub(crate) struct Replicas {
     pub shards: Shards,
-    pub slots: BTreeMap<ShardId, SlotReplica>,
+    pub slots: ShardMap<SlotReplica>,
     /// Leadership of the metadata shard.
     metadata: Leadership,
     /// The last [`SlotReplica::state_id`] in use.
@@ -133,12 +133,8 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub fn new(
-        shards: Shards,
-        slots: BTreeMap<ShardId, SlotReplica>,
-        lost: Vec<(ShardId, ReplicaId)>,
-    ) -> Self {
-        let last_state_id = slots.len() as u64;
+    pub fn new(shards: Shards, slots: ShardMap<SlotReplica>, lost: Vec<(ShardId, ReplicaId)>) -> Self {
+        let last_state_id = slots.keys().len() as u64;
         Self {
             shards,
             slots,
@@ -236,7 +232,7 @@ impl Replicas {
     /// Measures the lag of all replicas, once per tick.
     pub fn update_freshness(&mut self, env: &Environment) {
         let tick = env.ticks;
-        for (shard, replica) in &mut self.slots {
+        for (shard, replica) in self.slots.iter_mut() {
             let indexes = self.shards.indexes(*shard).expect("a replica has a log");
             let freshness = &mut replica.freshness;
             freshness.update(indexes, replica.leadership.term.map(|_| self.shards.followers(*shard)), tick);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hcube_consensus::ShardMap;
 use hcube_consensus::Shards;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
@@ -51,7 +52,7 @@ impl Kernel {
         for (shard, replica) in lost_replicas.iter().filter(|(shard, _)| damaged.contains(shard)) {
             shards.write_tombstone(*shard, *replica);
         }
-        let mut slots = BTreeMap::new();
+        let mut slots = ShardMap::default();
         for (&shard, recovered) in &recovery.shards {
             let Some(placement) = meta.placement_of(shard) else { continue };
             if damaged.contains(&shard) {
@@ -71,7 +72,7 @@ impl Kernel {
             let replay = start::replay(shard, recovered, &read)?;
             if shard != ShardId::META {
                 let slot = restore_slot(shard, recovered, &replay)?;
-                let state_id = slots.len() as u64;
+                let state_id = slots.keys().len() as u64;
                 let mut replica = SlotReplica::new(recovered.replica, slot, &recovered.base.files, state_id);
                 replica.state_bytes = recovered.base.state.len();
 

@@ -160,6 +160,12 @@ impl Vitals {
         self.illness
     }
 
+    /// Whether any peer is ill, or silent.
+    pub fn has_symptoms(&self) -> bool {
+        self.illness.is_some()
+            || self.links.values().any(|link| link.is_silent || link.pulse.illness.is_some())
+    }
+
     /// Whether another peer reports an illness.
     pub fn is_ill(&self, node: NodeId) -> bool {
         self.links.get(&node).is_some_and(|link| link.pulse.illness.is_some())

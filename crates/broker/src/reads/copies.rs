@@ -56,7 +56,9 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         return cx.finish(id, Err(absent));
     };
     cx.calls[id].marks = marks;
-    cx.replicas.slots.entry(shard).and_modify(|replica| replica.records_sent_tick = Some(cx.env.ticks));
+    if let Some(replica) = cx.replicas.slots.get_mut(&shard) {
+        replica.records_sent_tick = Some(cx.env.ticks);
+    }
     cx.calls.set_state(id, CallState::Disk);
     cx.actions.push(Action::Read { token: ReadToken(id), plan });
 }

@@ -152,7 +152,7 @@ fn file_of(cx: &Context<'_>, part: DiskPart) -> Option<SortedFileMeta> {
 
 fn chunks_in(replicas: &Replicas, part: DiskPart) -> Vec<(ShardId, FlushInput)> {
     let mut chunks = Vec::new();
-    for (shard, replica) in &replicas.slots {
+    for (shard, replica) in replicas.slots.iter() {
         if matches!(part, DiskPart::File(file) if file.shard != *shard) {
             continue;
         }

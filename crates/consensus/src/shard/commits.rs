@@ -79,7 +79,7 @@ impl Shard {
     }
 
     pub fn has_unsent_commit(&self) -> bool {
-        self.unsent_commits().next().is_some()
+        self.leads() && self.unsent_commits().next().is_some()
     }
 
     /// Sends the commit index to followers. Those that cannot receive an append now get it with a heartbeat.

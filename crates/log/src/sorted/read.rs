@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use hcube_core::codec::Reader;
 use hcube_core::ids::TopicId;
 
@@ -14,6 +14,7 @@ use super::footer::{Footer, PartitionRange};
 use super::format::{HEADER_BYTES, MAGIC, ROW_HEADER_BYTES, TRAILER_BYTES, VERSION, encode_header, row_crc};
 use super::write::add_to_footer;
 use super::{Row, SortedError, SortedFileId, SortedFileMeta};
+use crate::buffers::BUFFERS;
 use crate::disk::Disk;
 use crate::segment::u32_at;
 
@@ -22,6 +23,8 @@ use crate::segment::u32_at;
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Maximum size of a read, unless a single row is longer.
 const READ_BYTES_MAX: usize = 256 << 10;
+/// After a row of this size, only the next header is read ahead. Other bytes would be copied to the next buffer.
+const LARGE_ROW_BYTES: usize = 64 << 10;
 /// Larger than any batch. A damaged length must not exhaust the memory.
 const ROW_BYTES_MAX: usize = 32 << 20;
 
@@ -183,7 +186,7 @@ impl<D: Disk> SortedFile<D> {
             offsets: 0..u64::MAX,
             position: range.start,
             end: range.end,
-            buffer: BytesMut::new(),
+            buffer: Bytes::new(),
             read_bytes: READ_BYTES_MIN,
             ended: false,
         }
@@ -199,7 +202,7 @@ pub struct Rows<D: Disk> {
     /// Position of the next row, and of the start of the buffer.
     position: u64,
     end: u64,
-    buffer: BytesMut,
+    buffer: Bytes,
     /// Size of the next read.
     read_bytes: usize,
     ended: bool,
@@ -252,7 +255,7 @@ impl<D: Disk> Rows<D> {
         if bytes > ROW_BYTES_MAX || !self.fill(bytes)? {
             return Err(damaged);
         }
-        let raw = self.buffer.split_to(bytes).freeze();
+        let raw = self.buffer.split_to(bytes);
         self.position += bytes as u64;
         decode_row(raw).ok_or(damaged)
     }
@@ -265,17 +268,16 @@ impl<D: Disk> Rows<D> {
         if bytes <= have || bytes > left {
             return Ok(bytes <= have);
         }
-        let want = bytes.max(self.read_bytes).min(left);
+        let want =
+            if bytes >= LARGE_ROW_BYTES { bytes + ROW_HEADER_BYTES } else { bytes.max(self.read_bytes) };
         self.read_bytes = READ_BYTES_MAX.min(2 * self.read_bytes);
-        self.buffer.resize(want, 0);
-        let at = self.position + have as u64;
-        if content.read_exact_at(&mut self.buffer[have..], at).is_err() {
-            // The error may be in the bytes that were read ahead.
-            self.buffer.truncate(bytes);
-            content
-                .read_exact_at(&mut self.buffer[have..], at)
-                .map_err(|source| SortedError::Io { id: meta.id, source })?;
-        }
+        let read = |buffer: &mut [u8]| {
+            buffer[..have].copy_from_slice(&self.buffer);
+            content.read_exact_at(&mut buffer[have..], self.position + have as u64)
+        };
+        // An error may be in the bytes that were read ahead.
+        let filled = BUFFERS.filled(want.min(left), read).or_else(|_| BUFFERS.filled(bytes, read));
+        self.buffer = filled.map_err(|source| SortedError::Io { id: meta.id, source })?;
         Ok(true)
     }
 }
