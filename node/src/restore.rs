@@ -172,7 +172,7 @@ impl Founder {
         stores.contact(&location).await?;
         state.lock().reach(0);
         let mode = match selection.take_over {
-            Some(schedule) => RestoreMode::Takeover(settings_of(&selection.store, schedule)),
+            Some(schedule) => RestoreMode::Takeover(settings_of(&stores, location, schedule, None).await?),
             None => RestoreMode::ReadOnly { location, topics: selection.topics },
         };
         let order = RestoreOrder { cluster: bootstrap.cluster_id, at_ms: selection.at_ms, mode, pinned };

@@ -34,7 +34,7 @@ pub(crate) fn selection(spec: &HypercubeSpec) -> Result<Option<RestoreSelection>
             if restore.topics.is_empty() && restore.access == StoreAccessSpec::default() =>
         {
             let mut selection = RestoreSelection::new(store);
-            selection.take_over = Some(schedule);
+            selection.take_over = Some(schedule.into());
             selection
         }
         (None, _) => {

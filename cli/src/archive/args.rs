@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use hcube_api::archive::{CloudIdentity, StoreAddress};
-use hcube_cli_common::units::{parse_age, parse_duration};
+use hcube_cli_common::units::parse_duration;
 use hcube_client::Url;
 use hcube_core::topic::Name;
 use jiff::Zoned;
@@ -129,10 +129,10 @@ impl StoreArgs {
 #[derive(Debug, Clone, Copy, Args)]
 pub struct ScheduleArgs {
     /// Time between two restore points [default: 30s, or as before]
-    #[arg(long, value_name = "TIME", value_parser = parse_age, requires = "archive", help_heading = HEADING)]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms, requires = "archive", help_heading = HEADING)]
     pub interval: Option<u64>,
     /// How long restore points stay [default: 7d, or as before]
-    #[arg(long, value_name = "TIME", value_parser = parse_age, requires = "archive", help_heading = HEADING)]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms, requires = "archive", help_heading = HEADING)]
     pub window: Option<u64>,
 }
 
@@ -171,7 +171,13 @@ fn parse_past(text: &str) -> Result<u64, String> {
         .ok_or("use a time such as 2026-12-17T08:00:00Z, \"yesterday 14:00\" or 2h")?
         .timestamp;
     if time > now.timestamp() {
-        return Err(format!("{time} is in the future; write the day and the zone as well"));
+        return Err(format!(
+            "{time} is in the future; check the day and the zone, or leave --at out for the newest restore point"
+        ));
     }
     time.as_millisecond().try_into().map_err(|_| format!("{time} is too long ago"))
+}
+
+fn parse_ms(text: &str) -> Result<u64, String> {
+    Ok(parse_duration(text)?.as_millis().try_into().unwrap_or(u64::MAX))
 }

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
-use hcube_api::archive::{ArchiveSchedule, CREDENTIALS_DIR, RestoreSelection};
+use hcube_api::archive::{CREDENTIALS_DIR, RestoreSelection, ScheduleChange};
 use hcube_cli_common::admin_pool::AdminPool;
 use hcube_cli_common::archive::{self, ArchiveUse, FAILING_MAX};
 use hcube_cli_common::output::Output;
 use hcube_core::ids::ClusterId;
+use hcube_objects::{ObjectStores, location_of};
 
 use super::args::NewArchiveArgs;
 
@@ -16,7 +17,7 @@ impl NewArchiveArgs {
     pub fn usage(&self) -> anyhow::Result<Option<ArchiveUse>> {
         let Some(url) = &self.archive else { return Ok(None) };
         let store = self.store.address(url)?;
-        let schedule = ArchiveSchedule::default().with(self.schedule.interval, self.schedule.window);
+        let schedule = ScheduleChange::new(self.schedule.interval, self.schedule.window);
         schedule.check().map_err(|problem| anyhow!("--{}", problem.detail))?;
         if !self.restore {
             return Ok(Some(ArchiveUse::Write(store, schedule)));
@@ -29,7 +30,7 @@ impl NewArchiveArgs {
     }
 
     /// Links the credentials into the directory with the secret of the peers.
-    pub fn link_credentials(&self, dir: &Path) -> anyhow::Result<()> {
+    pub async fn link_credentials(&self, dir: &Path) -> anyhow::Result<()> {
         let Some(given) = &self.credentials else { return Ok(()) };
         let target = fs::canonicalize(given).with_context(|| format!("cannot open {}", given.display()))?;
         ensure!(
@@ -41,19 +42,39 @@ impl NewArchiveArgs {
             return Ok(());
         }
         if link.is_symlink() {
+            // Wrong ones must not stop an archive that works.
+            if let Some(ArchiveUse::Write(store, _)) = self.usage()? {
+                ObjectStores::new(Some(target)).prepare(&location_of(&store)).await?;
+            }
             fs::remove_file(&link)?;
         }
         let linked = std::os::unix::fs::symlink(std::path::absolute(given)?, &link);
         linked.with_context(|| format!("cannot create the link {}", link.display()))
     }
 
+    /// Call it before a hypercube is created. After a failed or interrupted restore, its clients must not find an empty one.
+    pub fn guard_creation(&self, dir: &Path) -> anyhow::Result<()> {
+        let mark = dir.join(archive::RESTORE_MARK);
+        if self.restore {
+            return fs::write(&mark, "").with_context(|| format!("cannot create {}", mark.display()));
+        }
+        ensure!(
+            !mark.exists(),
+            "a restore has not finished; repeat it with --archive and --restore, or delete {} to create an empty hypercube",
+            mark.display()
+        );
+        Ok(())
+    }
+
     /// Enables the archive of a hypercube that is ready. A takeover has done that already.
     pub async fn finish(
         &self,
+        dir: &Path,
         admins: &AdminPool,
         cluster: ClusterId,
         output: &Output,
     ) -> anyhow::Result<()> {
+        let _usually_missing = fs::remove_file(dir.join(archive::RESTORE_MARK));
         let Some(ArchiveUse::Write(store, _)) = self.usage()? else { return Ok(()) };
         let enabled =
             archive::enable(admins, cluster, store.clone(), self.schedule.interval, self.schedule.window)

@@ -124,7 +124,10 @@ async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
             dir.display()
         );
     }
-    archive.link_credentials(fleet.dir())?;
+    if !fleet.is_bootstrapped() {
+        archive.guard_creation(fleet.dir())?;
+    }
+    archive.link_credentials(fleet.dir()).await?;
     if fleet.add_hosts(&host)? {
         output.info(format_args!(
             "the running peers accept {} after `hcube local down` and `hcube local up`",
@@ -149,7 +152,7 @@ async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
     if usage.is_some() {
         let admins = fleet.admins(None)?;
         tokio::select! {
-            finished = archive.finish(&admins, fleet.cluster_id(), output) => finished?,
+            finished = archive.finish(fleet.dir(), &admins, fleet.cluster_id(), output) => finished?,
             () = signals::interrupted() => bail!("interrupted; see `hcube archive status`"),
         }
     }

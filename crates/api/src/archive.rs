@@ -97,6 +97,41 @@ impl ArchiveSchedule {
     }
 }
 
+/// The requested schedule. A missing value stays as the hypercube or the archive has it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ScheduleChange {
+    /// Time between two checkpoints, in milliseconds. 30 seconds for a new archive.
+    pub interval_ms: Option<u64>,
+    /// How long restore points stay, in milliseconds. 7 days for a new archive.
+    pub window_ms: Option<u64>,
+}
+
+impl ScheduleChange {
+    /// Changes the values that are given.
+    #[must_use]
+    pub fn new(interval_ms: Option<u64>, window_ms: Option<u64>) -> Self {
+        Self { interval_ms, window_ms }
+    }
+
+    /// Validates the values that are given.
+    ///
+    /// # Errors
+    /// See [`ArchiveSchedule::check`].
+    pub fn check(self) -> Result<(), Problem> {
+        ArchiveSchedule { interval_ms: 1000, window_ms: DAY_MS }
+            .with(self.interval_ms, self.window_ms)
+            .check()
+    }
+}
+
+impl From<ArchiveSchedule> for ScheduleChange {
+    fn from(schedule: ArchiveSchedule) -> Self {
+        Self::new(Some(schedule.interval_ms), Some(schedule.window_ms))
+    }
+}
+
 /// Body of `PUT /v1/archive`, which enables the archive or changes its settings, and of `POST /v1/archive/check`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -109,13 +144,13 @@ pub struct PutArchive {
     pub store: StoreAddress,
     /// Defaults to 30 seconds and 7 days.
     #[serde(default)]
-    pub schedule: ArchiveSchedule,
+    pub schedule: ScheduleChange,
 }
 
 impl PutArchive {
     /// Creates the request from its fields.
     #[must_use]
-    pub fn new(cluster_id: ClusterId, store: StoreAddress, schedule: ArchiveSchedule) -> Self {
+    pub fn new(cluster_id: ClusterId, store: StoreAddress, schedule: ScheduleChange) -> Self {
         Self { cluster_id, store, schedule }
     }
 }
@@ -223,7 +258,7 @@ pub struct RestoreSelection {
     /// The archive.
     pub store: StoreAddress,
     /// The new hypercube takes the archive over, with this schedule. Without it, the archive is only read.
-    pub take_over: Option<ArchiveSchedule>,
+    pub take_over: Option<ScheduleChange>,
     /// Selects the last restore point up to this time, in milliseconds since 1970. Defaults to the newest one.
     pub at_ms: Option<u64>,
     /// Only these topics, without `take_over`.
@@ -277,7 +312,7 @@ impl StartRestore {
         if self.selection.take_over.is_some() && !self.selection.topics.is_empty() {
             return Err(Problem::invalid("a restore of some topics cannot take the archive over"));
         }
-        self.selection.take_over.map_or(Ok(()), ArchiveSchedule::check)
+        self.selection.take_over.map_or(Ok(()), ScheduleChange::check)
     }
 }
 

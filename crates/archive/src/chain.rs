@@ -158,7 +158,7 @@ impl ChainHead {
 
 fn fenced(bucket: &ArchiveBucket, number: u64, what: &str) -> ArchiveProblem {
     ArchiveCause::Fenced.with(format!(
-        "checkpoint {number} of {} {what}, so this hypercube has stopped archiving; unless another one should write there, run `hcube archive resume`",
+        "checkpoint {number} of {} {what}, so this hypercube has stopped archiving; if a restore has taken it over, use another URL, and otherwise run `hcube archive resume`",
         bucket.url()
     ))
 }

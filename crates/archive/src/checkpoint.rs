@@ -29,6 +29,8 @@ pub struct Checkpoint {
     /// The sum of the durations of all rounds.
     pub running_ms: u64,
     pub interval_ms: u64,
+    /// The interval and the window of the settings. The next writer keeps them by default.
+    pub schedule_ms: (u64, u64),
     pub pending_bytes: u64,
     /// The last complete checkpoint, which may be this one.
     pub newest: Option<RestorePoint>,

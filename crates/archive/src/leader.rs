@@ -6,14 +6,13 @@ pub(crate) mod commands;
 mod round;
 pub(crate) mod sweep;
 
-use std::cell::Cell;
-
 use futures_util::future::join;
 use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveState};
 use hcube_core::failpoints::{self, Failpoint};
 
 use self::change::change;
 use self::round::CheckpointRound;
+use self::sweep::SweepState;
 use crate::chain;
 use crate::checkpoint::Checkpoint;
 use crate::store::ArchiveBucket;
@@ -27,8 +26,7 @@ const TOLERATED_FAILURES: u32 = 3;
 
 struct Rounds<'r> {
     bucket: &'r ArchiveBucket,
-    /// The next sweep.
-    sweep: &'r Cell<Option<Checkpoint>>,
+    sweep: &'r SweepState,
     /// The [`Checkpoint::floor_ms`] of the last one.
     swept_ms: Option<u64>,
     /// The monotonic time up to which the last checkpoint counts the running time.
@@ -40,7 +38,7 @@ struct Rounds<'r> {
 
 /// Runs until it is dropped: with the leadership, with the location, or at a fence.
 pub(crate) async fn lead(bucket: ArchiveBucket) {
-    let sweep = Cell::new(None);
+    let sweep = SweepState::default();
     let counted_ms = bucket.io.now().mono_ms;
     let rounds =
         Rounds { bucket: &bucket, sweep: &sweep, swept_ms: None, counted_ms, due_ms: 0, failures: 0 };
@@ -65,6 +63,8 @@ impl Rounds<'_> {
             let result = if !state.is_confirmed() {
                 self.confirm(&state).await
             } else if is_requested || self.due_ms <= self.io().now().mono_ms {
+                // An administrator relies on this one, so a sweep looks for missing objects.
+                self.swept_ms.take_if(|_| is_requested);
                 self.round(&state, settings).await
             } else {
                 self.io().sleep(0).await;
@@ -115,7 +115,11 @@ impl Rounds<'_> {
         self.due_ms = self.io().now().mono_ms + wait_ms;
         let is_tolerated = gap.as_ref().is_some_and(|gap| gap.cause == ArchiveCause::Incomplete)
             && self.failures <= TOLERATED_FAILURES;
-        let failure = if is_tolerated { state.failure.clone() } else { gap };
+        let failure = if is_tolerated {
+            state.failure.clone()
+        } else {
+            gap.or_else(|| self.sweep.refusal.borrow().clone())
+        };
         // A commit with an unknown outcome must not count this time twice.
         self.counted_ms = began_ms;
         change(self.io(), ArchiveChange::Commit { version, checkpoint: round.next.encode(), failure }).await
@@ -135,7 +139,7 @@ impl Rounds<'_> {
     /// A new leader sweeps too, because its predecessor may have been interrupted.
     fn start_sweep(&mut self, confirmed: Checkpoint) {
         if self.swept_ms.replace(confirmed.floor_ms) != Some(confirmed.floor_ms) {
-            self.sweep.set(Some(confirmed));
+            self.sweep.next.set(Some(confirmed));
         }
     }
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use hcube_api::admin::Bootstrap;
 use hcube_api::archive::{
-    ArchiveFailure, ArchiveOverview, ArchiveReason, ArchiveSchedule, PutArchive, RestoreSelection,
-    RestoreStage, StartRestore, StoreAddress,
+    ArchiveFailure, ArchiveOverview, ArchiveReason, PutArchive, RestoreSelection, RestoreStage,
+    ScheduleChange, StartRestore, StoreAddress,
 };
 use hcube_client::{Admin, Error, advance_restore};
 use hcube_core::ids::{ClusterId, Vertex};
@@ -17,6 +17,8 @@ use crate::output::{Output, grouped};
 use crate::printer::local_time;
 use crate::progress::Progress;
 
+/// This file is beside the secret of the peers from the start of a restore until it has succeeded.
+pub const RESTORE_MARK: &str = "unfinished-restore";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a peer may wait for the store before it responds.
 pub const STORE_TIMEOUT: Duration = Duration::from_secs(40);
@@ -26,7 +28,7 @@ pub const FAILING_MAX: Duration = Duration::from_secs(60);
 /// What a new hypercube does with an archive.
 #[derive(Debug, Clone)]
 pub enum ArchiveUse {
-    Write(StoreAddress, ArchiveSchedule),
+    Write(StoreAddress, ScheduleChange),
     Restore(RestoreSelection),
 }
 
@@ -74,7 +76,7 @@ async fn restore(founders: &[Admin], mut request: StartRestore, output: &Output)
         progress.wait_for(&match report.stage {
             RestoreStage::Finished => break report,
             RestoreStage::Planning if request.selection.take_over.is_some() => {
-                "the takeover, which first watches whether the old hypercube still writes".into()
+                "the takeover, which first watches for up to three intervals whether the old hypercube still writes".into()
             }
             RestoreStage::Planning => "the list of restore points".into(),
             _ => format!(
@@ -105,8 +107,7 @@ pub async fn enable(
     interval_ms: Option<u64>,
     window_ms: Option<u64>,
 ) -> anyhow::Result<ArchiveOverview> {
-    let before = admins.call(async |admin| admin.archive().await).await?;
-    let request = PutArchive::new(cluster, store, before.schedule.with(interval_ms, window_ms));
+    let request = PutArchive::new(cluster, store, ScheduleChange::new(interval_ms, window_ms));
     admins
         .waiting(STORE_TIMEOUT)
         .call(async |admin| admin.enable_archive(&request).await)
@@ -144,7 +145,12 @@ pub async fn checkpoint(
             Some(fault) => fault.detail,
             None => {
                 working_at = Instant::now();
-                format!("{} uploaded, {} pending", size_text(archive.bytes), size_text(archive.pending_bytes))
+                match archive.pending_bytes {
+                    0 => "the upload runs".to_owned(),
+                    pending => {
+                        format!("{} uploaded, {} pending", size_text(archive.bytes), size_text(pending))
+                    }
+                }
             }
         };
         let stalled = advanced.1.elapsed();
@@ -169,6 +175,10 @@ pub fn refusal(error: Error) -> anyhow::Error {
 fn explain(failure: &ArchiveFailure, if_in_use: &str) -> anyhow::Error {
     match failure.reason {
         ArchiveReason::InUse => anyhow!("{}; {if_in_use}", failure.detail),
+        ArchiveReason::Damaged => anyhow!(
+            "{}; `hcube archive verify` lists all damage, and checks earlier times with --at",
+            failure.detail
+        ),
         _ => anyhow!("{}", failure.detail),
     }
 }

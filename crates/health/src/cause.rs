@@ -245,7 +245,7 @@ pub const ARCHIVE_FAILING: FindingCause = FindingCause {
     check: "archive",
     level: FindingLevel::Warning,
     runbook: "hypercubearchivefailing",
-    effect: "Clients are not affected, but there are no new restore points.",
+    effect: "Clients are not affected, but restore points are not written, or old ones not deleted.",
     next_step: "hcube archive status",
 };
 
@@ -255,7 +255,7 @@ pub const ARCHIVE_FENCED: FindingCause = FindingCause {
     level: FindingLevel::Warning,
     runbook: "hypercubearchivefailing",
     effect: "This hypercube serves its clients, but has no backup any more.",
-    next_step: "stop one of the two hypercubes; if this one stays, run `hcube archive resume`, or enable another URL",
+    next_step: "`hcube archive list URL` shows which hypercube writes there. If no other does, run `hcube archive resume`",
 };
 
 pub const ARCHIVE_DAMAGED: FindingCause = FindingCause {

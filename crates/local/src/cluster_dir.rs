@@ -273,9 +273,17 @@ impl ClusterDir {
         // Only a link is ours. This fails for a directory, which the user has made.
         let _ = fs::remove_file(self.dir.join(hcube_api::archive::CREDENTIALS_DIR));
         // Delete the state last: as long as it exists, an interrupted clean can be repeated.
-        for name in
-            ["cluster.secret", "token", "url", "ca.crt", "ca.key", "state.json", "members.lock", "lock"]
-        {
+        for name in [
+            hcube_cli_common::archive::RESTORE_MARK,
+            "cluster.secret",
+            "token",
+            "url",
+            "ca.crt",
+            "ca.key",
+            "state.json",
+            "members.lock",
+            "lock",
+        ] {
             let path = self.dir.join(name);
             ignore_missing(fs::remove_file(&path), &path)?;
         }

@@ -1,7 +1,7 @@
 //! Converts between the types of the HTTP API and those of the metadata.
 
-use hcube_api::archive::{ArchiveFailure, ArchiveReason, ArchiveSchedule, CloudIdentity, StoreAddress};
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem, ArchiveSettings};
+use hcube_api::archive::{ArchiveFailure, ArchiveReason, CloudIdentity, StoreAddress};
+use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 
 /// The metadata stores these names.
 const IDENTITIES: [(CloudIdentity, &str); 3] = [
@@ -28,14 +28,6 @@ pub fn address_of(location: &ArchiveLocation) -> StoreAddress {
     address.identity =
         IDENTITIES.iter().find(|(_, name)| *name == location.identity).map(|(identity, _)| *identity);
     address
-}
-
-pub fn settings_of(address: &StoreAddress, schedule: ArchiveSchedule) -> ArchiveSettings {
-    ArchiveSettings {
-        location: location_of(address),
-        interval_ms: schedule.interval_ms,
-        window_ms: schedule.window_ms,
-    }
 }
 
 pub fn failure_of(problem: ArchiveProblem) -> ArchiveFailure {

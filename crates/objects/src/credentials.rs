@@ -66,6 +66,9 @@ impl StoreCredentials {
         self.get(name).ok_or_else(|| {
             let other = if name == AZURE_ACCOUNT { "" } else { ", or name an identity" };
             Error::Refused(match &self.dir {
+                Some(dir) if !dir.exists() => {
+                    format!("there are no credentials; create {} with the file {name}{other}", dir.display())
+                }
                 Some(dir) => format!("the credentials in {} lack {name}; add it{other}", dir.display()),
                 None => format!("there are no credentials; select a directory with the file {name}{other}"),
             })

@@ -27,11 +27,17 @@ impl Error {
 
 impl From<object_store::Error> for Error {
     fn from(error: object_store::Error) -> Self {
-        use std::io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
+        use std::io::ErrorKind::{InvalidData, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
 
         // The outer errors quote URLs, which can have a signature.
         let mut cause: &dyn std::error::Error = &error;
         while let Some(inner) = cause.source() {
+            cause = inner;
+        }
+        while let Some(inner) = cause
+            .downcast_ref::<std::io::Error>()
+            .and_then(|outer| outer.get_ref()?.downcast_ref::<std::io::Error>())
+        {
             cause = inner;
         }
         let kind = cause.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
@@ -44,6 +50,10 @@ impl From<object_store::Error> for Error {
             _ if matches!(kind, Some(NotADirectory | PermissionDenied | ReadOnlyFilesystem)) => {
                 Self::Refused(format!("cannot use the store: {cause}"))
             }
+            // The errors of TLS have this kind.
+            _ if kind == Some(InvalidData) => Self::Refused(format!(
+                "cannot use the store: {cause}; check that the endpoint has TLS, and add its certificate authority as ca.crt"
+            )),
             _ => Self::Unavailable(format!("cannot use the store: {cause}")),
         }
     }

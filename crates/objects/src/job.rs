@@ -5,9 +5,10 @@ use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::FutureExt as _;
-use hcube_archive::{ArchiveJob, JobProgress, StoreResult};
+use hcube_api::archive::ScheduleChange;
+use hcube_archive::{ArchiveJob, Config, JobProgress, StoreResult, jobs};
 use hcube_broker::Now;
-use hcube_core::archive::ArchiveProblem;
+use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem, ArchiveSettings};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -36,6 +37,30 @@ pub async fn run_job<T: Send + 'static>(
         // The runtime is shutting down, which also drops this future.
         Err(Err(_cancelled)) => std::future::pending().await,
     }
+}
+
+/// Completes a request with the current settings, or else with those in the store. A default could delete months of restore points.
+///
+/// # Errors
+/// If the store cannot be read, or the result is invalid.
+pub async fn settings_of(
+    stores: &ObjectStores,
+    location: ArchiveLocation,
+    change: ScheduleChange,
+    current: Option<&ArchiveSettings>,
+) -> Result<ArchiveSettings, ArchiveProblem> {
+    let mut settings = ArchiveSettings::new(location.clone());
+    if let Some(current) = current {
+        settings = ArchiveSettings { location, ..*current };
+    } else if change.interval_ms.and(change.window_ms).is_none() {
+        match run_job(stores, || jobs::list(Config::default(), location, 0), |_| {}).await {
+            Err(problem) if problem.cause == ArchiveCause::NoRestorePoint => {}
+            listing => (settings.interval_ms, settings.window_ms) = listing?.schedule_ms,
+        }
+    }
+    settings.interval_ms = change.interval_ms.unwrap_or(settings.interval_ms);
+    settings.window_ms = change.window_ms.unwrap_or(settings.window_ms);
+    settings.check().map(|()| settings)
 }
 
 fn drive<T>(

@@ -12,6 +12,6 @@ mod stores;
 mod tests;
 mod transport;
 
-pub use convert::{address_of, failure_of, location_of, settings_of};
-pub use job::run_job;
+pub use convert::{address_of, failure_of, location_of};
+pub use job::{run_job, settings_of};
 pub use stores::ObjectStores;

@@ -20,7 +20,7 @@ pub(super) async fn check_unused(
     let Some((store, schedule)) = archive::settings(input.spec).map_err(Error::Object)? else {
         return Ok(());
     };
-    send(context, peers, &MemberChange::CheckArchive(PutArchive::new(cluster, store, schedule))).await
+    send(context, peers, &MemberChange::CheckArchive(PutArchive::new(cluster, store, schedule.into()))).await
 }
 
 /// Waits for one peer, because a store may take seconds to fail.

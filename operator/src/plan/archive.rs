@@ -25,7 +25,7 @@ pub(super) fn plan(input: PlanInput<'_>, plan: &mut ReconcilePlan) {
         return;
     }
     if actual.store.as_ref() != Some(&store) || actual.schedule != schedule {
-        plan.act(PlanAction::EnableArchive(PutArchive::new(cluster, store, schedule)));
+        plan.act(PlanAction::EnableArchive(PutArchive::new(cluster, store, schedule.into())));
     } else if let Some(fault) = &actual.fault
         && !matches!(
             fault.reason,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use hcube_tests::cluster::free_base_port;
 use hcube_tests::program::{self, CommandOutput};
 use hcube_tests::{LocalCluster, Shape, eventually, seconds};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::one_machine;
@@ -88,7 +88,14 @@ fn a_lost_hypercube_returns_with_offsets_keys_groups_and_rights() {
         &old,
         &["topic create t --partitions 1", "publish t a b c", "work t --group g --stop-when-empty -- true"],
     );
-    all(&old, &[&format!("archive enable {path} --interval 1s"), "publish t d e --atomic", "publish t f"]);
+    all(
+        &old,
+        &[
+            &format!("archive enable {path} --interval 1s --window 90d"),
+            "publish t d e --atomic",
+            "publish t f",
+        ],
+    );
     all(&old, &["topic create table --compact", "set table k 1", "set table k 2"]);
     let token = dir.path().join("token");
     let created = hcube(&old, "token create reader --can subscribe --topics t").json();
@@ -99,8 +106,10 @@ fn a_lost_hypercube_returns_with_offsets_keys_groups_and_rights() {
 
     let new = LocalCluster::unstarted(Shape::of(4), true);
     assert!(refused(&new, &format!("--archive {path}")).contains("--restore"));
-    let restore = format!("--archive {path} --restore --interval 1s");
+    let restore = format!("--archive {path} --restore");
     let _ = up(&new, &restore).ok();
+    let schedule = json!({"interval_ms": 1000, "window_ms": 90 * 86_400_000_u64});
+    assert_eq!(hcube(&new, "archive checkpoint").json()["schedule"], schedule);
     assert_eq!(messages(&new, "t", 6), expected);
     assert_eq!(new.hcube(&["get", "table", "k"]).ok().trim(), "2");
     assert_eq!(hcube(&new, "group show t g").json()["lag"], 3);
@@ -119,6 +128,8 @@ fn a_lost_hypercube_returns_with_offsets_keys_groups_and_rights() {
     all(&new, &["publish t g", "archive checkpoint", &format!("archive verify {path}")]);
     let copy = started(1, &format!("--archive {path} --restore --read-only"));
     assert_eq!(messages(&copy, "t", 7), messages(&new, "t", 7));
+    all(&new, &["archive disable"]);
+    assert_eq!(hcube(&new, &format!("archive enable {path}")).json()["schedule"], schedule);
 }
 
 #[test]
@@ -138,6 +149,7 @@ fn an_earlier_time_is_restored_beside_the_hypercube_or_in_its_place() {
     for empty in ["none", "shards"] {
         refused(&new, &format!("--archive {path}/{empty} --restore"));
     }
+    assert!(refused(&new, "--host any").contains("a restore has not finished"));
     let copy = started(1, &format!("--archive {path} --restore --at {at} --topics t"));
     assert_eq!(messages(&copy, "t", 2), expected);
     let _ = hcube(&copy, "topic describe other").expect_code(3);
@@ -185,6 +197,17 @@ fn a_damaged_object_is_named_and_never_restored() {
     all(&old, &[&format!("archive enable {path}"), &format!("archive verify {path}")]);
     let _ = up(&new, &restore).ok();
     assert_eq!(messages(&new, "t", 1), messages(&old, "t", 1));
+}
+
+#[test]
+fn a_requested_checkpoint_finds_and_replaces_missing_objects() {
+    let (_dir, path) = directory();
+    let old = started(1, &format!("--slots 4 --archive {path}"));
+    all(&old, &["topic create t", "publish t precious", "archive checkpoint"]);
+    fs::remove_file(files_with(Path::new(&path), "precious").remove(0).0).unwrap();
+    all(&old, &["archive checkpoint"]);
+    wait_for_fault(&old, "damaged");
+    all(&old, &["archive checkpoint", &format!("archive verify {path}")]);
 }
 
 #[test]

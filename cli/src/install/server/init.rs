@@ -37,7 +37,7 @@ pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
         }
     }
     let (cluster, peer, is_changed) = prepare(files, &args.peer)?;
-    args.archive.link_credentials(peer.files.dir())?;
+    args.archive.link_credentials(peer.files.dir()).await?;
     let (process, identity) = process::start(&peer, is_changed, args.peer.foreground, output).await?;
     match identity.cluster_id {
         Some(present) if present != cluster => bail!(
@@ -49,6 +49,7 @@ pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
         ),
         Some(_) => output.info(format_args!("this server has created hypercube {cluster} already")),
         None => {
+            args.archive.guard_creation(peer.files.dir())?;
             let bootstrap = genesis(cluster, &peer.settings, &identity)?;
             let is_restored = match &usage {
                 Some(usage) => usage.begin(&[peer.admin()?], &bootstrap, output).await?.is_some(),
@@ -63,7 +64,7 @@ pub async fn run(args: &InitArgs, output: &Output) -> anyhow::Result<()> {
     peer.wait_ready(READY_TIMEOUT).await?;
     peer.write_url()?;
     let admins = peer.admins(vec![peer.admin_url()?])?;
-    args.archive.finish(&admins, cluster, output).await?;
+    args.archive.finish(peer.files.dir(), &admins, cluster, output).await?;
     let servers = admins.call(async |admin| admin.members().await).await?;
     output.info(redundancy::describe(servers.members.len(), REPLICATION_DEFAULT));
     invite::print(&peer, args.invitation, output).await?;

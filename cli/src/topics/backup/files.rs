@@ -245,6 +245,11 @@ impl BackupReader {
         let shown = directory.display();
         fs::read_dir(directory).with_context(|| format!("cannot open {shown}"))?;
         let checksums = match fs::read(directory.join(CHECKSUMS)) {
+            Err(_) if directory.join(hcube_archive::CHECKPOINTS).is_dir() => {
+                bail!(
+                    "{shown} is an archive, which restores a new hypercube: `hcube local up --archive {shown} --restore`"
+                )
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 bail!("{shown} has no complete backup: {CHECKSUMS}, which is written last, is missing")
             }

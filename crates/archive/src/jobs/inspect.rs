@@ -3,9 +3,9 @@
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_core::archive::{ArchiveProblem, ArchiveSummary, RestorePoint};
 use hcube_core::ids::{ClusterId, ShardId};
-use hcube_core::meta::Meta;
+use hcube_core::meta::{Meta, Topic};
 use hcube_core::record::Batch;
-use hcube_core::topic::Name;
+use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use super::contents::{ArchivedSlot, LANES, WINDOWS, metadata, with_offsets};
 use crate::chain::{self, ChainHead};
@@ -19,6 +19,8 @@ pub struct ArchiveListing {
     /// The hypercube that has written last.
     pub cluster: ClusterId,
     pub slots: u16,
+    /// See [`Checkpoint::schedule_ms`].
+    pub schedule_ms: (u64, u64),
     pub summary: ArchiveSummary,
     /// Oldest first.
     pub points: Vec<ListedPoint>,
@@ -79,6 +81,7 @@ pub(super) async fn list(bucket: &ArchiveBucket, limit: usize) -> Result<Archive
     Ok(ArchiveListing {
         cluster: head.newest.cluster,
         slots: head.newest.slots,
+        schedule_ms: head.newest.schedule_ms,
         summary: head.newest.summary(),
         points,
         damaged,
@@ -99,12 +102,21 @@ pub(super) async fn verify(bucket: &ArchiveBucket, at_ms: Option<u64>) -> Result
     damaged.sort_by(|one, other| one.detail.cmp(&other.detail));
     Ok(Verification {
         point: checkpoint.point(),
-        topics: meta.topics().map(|topic| topic.name.clone()).collect(),
-        partitions: meta.topics().map(|topic| u64::from(topic.partitions)).sum(),
+        topics: meta.topics().filter(|topic| is_counted(topic)).map(|topic| topic.name.clone()).collect(),
+        partitions: meta
+            .topics()
+            .filter(|topic| is_counted(topic))
+            .map(|topic| u64::from(topic.partitions))
+            .sum(),
         messages,
         bytes,
         damaged,
     })
+}
+
+/// The log of Kafka's groups is verified, but users know it as no topic.
+fn is_counted(topic: &Topic) -> bool {
+    topic.name.as_str() != KAFKA_GROUPS
 }
 
 /// Returns the number of messages, and all damage.
@@ -122,13 +134,14 @@ async fn verify_slot(
     let mut damaged = Vec::new();
     let mut windows = read_extents(bucket, shard, &slot.extents, WINDOWS);
     while let Some(window) = windows.try_next().await? {
-        for (entry @ (_, extent), rows) in window {
+        for (entry @ (key, extent), rows) in window {
+            let counts = meta.topic_by_id(key.partition.0).is_some_and(|topic| is_counted(topic));
             let invalid = |_| bucket.damaged(&extent.part.object.key(shard), "has an invalid batch");
             let counted = rows.and_then(|rows| {
                 rows.into_iter().try_for_each(|row| {
                     let deltas = Batch::parse(row.batch).map_err(invalid)?.deltas();
                     messages += deltas
-                        .filter(|delta| row.base_offset + u64::from(*delta) >= extent.first)
+                        .filter(|delta| counts && row.base_offset + u64::from(*delta) >= extent.first)
                         .count() as u64;
                     Ok(())
                 })

@@ -192,6 +192,7 @@ async fn take_over(
     let takeover = Takeover { checkpoint: first.point(), restored: chosen.point(), at_ms };
     first.cluster = cluster;
     first.interval_ms = settings.interval_ms;
+    first.schedule_ms = (settings.interval_ms, settings.window_ms);
     first.index_max += INDEX_GAP;
     first.is_retention_paused = at_ms.is_some() || chosen.is_retention_paused;
     first.is_floor_paused |= first.is_retention_paused;

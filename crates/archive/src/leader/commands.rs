@@ -119,6 +119,7 @@ fn beginning(
     first.feature_level = meta.feature_level;
     first.slots = meta.slots;
     first.interval_ms = settings.interval_ms;
+    first.schedule_ms = (settings.interval_ms, settings.window_ms);
     first.shards.clear();
     ArchiveChange::Begin { version, settings, number, checkpoint: first.encode() }
 }

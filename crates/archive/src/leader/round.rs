@@ -45,6 +45,7 @@ impl<'r> CheckpointRound<'r> {
     ) -> Result<Self> {
         let point = RestorePoint { number: state.number + 1, id: bucket.io.random(), time_ms: 0 };
         let mut next = Checkpoint::last_of(state)?.followed_by(point);
+        next.schedule_ms = (settings.interval_ms, settings.window_ms);
         next.running_ms += elapsed_ms;
         next.is_floor_paused = state.is_floor_paused;
         next.is_retention_paused = state.is_retention_paused;

@@ -3,11 +3,11 @@
 //! A manifest refers only to objects of its predecessor and of its own round, except at a takeover. So an object below the floor is
 //! never needed again unless the floor or a later takeover refers to it. These are the *roots*. A late delete is harmless.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_core::archive::ArchiveCause;
+use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 
@@ -19,12 +19,30 @@ use crate::manifest::ObjectId;
 use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
 
+/// The longest wait before a refused sweep is repeated.
+const RETRY_MS_MAX: u64 = 60_000;
+
+/// What the rounds share with the sweeps.
+#[derive(Default)]
+pub(super) struct SweepState {
+    pub next: Cell<Option<Checkpoint>>,
+    /// While the store refuses sweeps, it grows without end.
+    pub refusal: RefCell<Option<ArchiveProblem>>,
+}
+
 /// Sweeps for each confirmed checkpoint that arrives.
-pub(super) async fn run(bucket: &ArchiveBucket, next: &Cell<Option<Checkpoint>>) {
+pub(super) async fn run(bucket: &ArchiveBucket, SweepState { next, refusal }: &SweepState) {
     loop {
         if let Some(confirmed) = next.take() {
-            if let Err(problem) = sweep(bucket, &confirmed).await {
-                bucket.io.warn(format!("cannot delete old objects of the archive: {problem}"));
+            let failure = sweep(bucket, &confirmed).await.err().map(|problem| {
+                problem.cause.with(format!("cannot delete old objects of the archive: {problem}"))
+            });
+            failure.iter().for_each(|problem| bucket.io.warn(problem.to_string()));
+            refusal.replace(failure.filter(|problem| problem.cause == ArchiveCause::Refused));
+            if refusal.borrow().is_some() {
+                bucket.io.sleep(confirmed.interval_ms.min(RETRY_MS_MAX)).await;
+                next.set(next.take().or(Some(confirmed)));
+                continue;
             }
             if let Err(problem) = find_missing(bucket).await {
                 bucket.io.warn(format!("cannot check the objects of the archive: {problem}"));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail, ensure};
-use hcube_api::archive::{ArchiveSchedule, RestoreSelection, StoreAddress};
+use hcube_api::archive::{RestoreSelection, ScheduleChange, StoreAddress};
 use hcube_api::messages::{PullQuery, Start};
 use hcube_cli_common::archive::{ArchiveUse, FAILING_MAX, checkpoint, enable};
 use hcube_cli_common::output::Output;
@@ -42,7 +42,7 @@ impl RestoreCheck {
         );
         enable(&fleet.admins(None)?, fleet.cluster_id(), store.clone(), Some(INTERVAL_MS), None).await?;
         let mut selection = RestoreSelection::new(store);
-        selection.take_over = Some(ArchiveSchedule::default().with(Some(INTERVAL_MS), None));
+        selection.take_over = Some(ScheduleChange::new(Some(INTERVAL_MS), None));
         Ok(Self {
             dir: dir.to_owned(),
             selection,

@@ -7,7 +7,7 @@ use hcube_archive::jobs;
 use hcube_broker::archive::ArchiveCommand;
 use hcube_core::archive::{ArchiveSettings, ArchiveState};
 use hcube_core::feature;
-use hcube_objects::{ObjectStores, failure_of, run_job, settings_of};
+use hcube_objects::{ObjectStores, failure_of, location_of, run_job, settings_of};
 use http::StatusCode;
 
 use super::members::AdminService;
@@ -36,18 +36,23 @@ pub(super) fn check_level(level: u32) -> Result<(), Problem> {
 pub(super) async fn check(config: &Config, body: &[u8]) -> Result<Response, Problem> {
     let request: PutArchive = json::from_slice(body)?;
     check_level(config.feature_level)?;
-    let (stores, settings) = prepare(config, &request).await?;
+    let (stores, settings) = prepare(config, &request, None).await?;
     let buffers = config.archive;
     let job = move || jobs::check_unused(buffers, settings.location, request.cluster_id, rand::random());
     run_job(&stores, job, |_| {}).await.map_err(failure_of)?;
     Ok(response::json(StatusCode::OK, &request))
 }
 
-async fn prepare(config: &Config, request: &PutArchive) -> Result<(ObjectStores, ArchiveSettings), Problem> {
+async fn prepare(
+    config: &Config,
+    request: &PutArchive,
+    current: Option<&ArchiveSettings>,
+) -> Result<(ObjectStores, ArchiveSettings), Problem> {
     request.schedule.check()?;
-    let settings = settings_of(&request.store, request.schedule);
+    let location = location_of(&request.store);
     let stores = ObjectStores::new(config.archive_credentials.clone());
-    stores.prepare(&settings.location).await.map_err(failure_of)?;
+    stores.prepare(&location).await.map_err(failure_of)?;
+    let settings = settings_of(&stores, location, request.schedule, current).await.map_err(failure_of)?;
     Ok((stores, settings))
 }
 
@@ -62,7 +67,8 @@ impl AdminService<'_> {
         let request: PutArchive = json::from_slice(body)?;
         self.check_cluster(request.cluster_id)?;
         check_level(self.broker.handle.meta().feature_level)?;
-        let (_, settings) = prepare(config, &request).await?;
+        let (_, settings) =
+            prepare(config, &request, self.broker.handle.meta().archive.settings.as_ref()).await?;
         self.command(ArchiveCommand::Enable(settings.clone().into())).await?;
         Ok(self.when_applied(|archive| archive.settings.as_ref() == Some(&settings)).await)
     }

@@ -76,12 +76,13 @@ async fn the_archive_follows_the_spec_and_never_affects_readiness() {
     let Some(MemberChange::EnableArchive(enabled)) = fixture.member_changes().pop() else {
         panic!("not enabled")
     };
-    assert_eq!(enabled.schedule.window_ms, 36 * 3_600_000);
+    assert_eq!(enabled.schedule.window_ms, Some(36 * 3_600_000));
     assert_eq!(condition(&fixture, "Archiving").1, "NotEnabled");
     fixture.with_peers(|fake| {
         fake.archive.enabled = true;
         fake.archive.store = Some(enabled.store);
-        fake.archive.schedule = enabled.schedule;
+        fake.archive.schedule =
+            fake.archive.schedule.with(enabled.schedule.interval_ms, enabled.schedule.window_ms);
         fake.archive.newest_restore_point_ms = Some(1001);
         fake.archive.age_ms = Some(0);
     });

@@ -27,6 +27,12 @@ fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
     }
 
     let old = started(3, &format!("--slots 8 --archive {source} --interval 1s --window 4s"));
+    let empty = tempfile::tempdir().unwrap();
+    let _ = up(
+        &old,
+        &format!("--archive s3://archive/other {endpoint} --credentials {}", empty.path().display()),
+    )
+    .expect_code(1);
     old.create_topic("t", 4);
     let ((), acked) = load::during(&old.endpoints(), "t", 4, 2, |progress| {
         fs::write(&secret_file, WRONG_SECRET).unwrap();
