@@ -27,6 +27,7 @@ TOPIC = "t"
 PARTITIONS = 12
 VALUE_BYTES = 1024
 VALUES = [os.urandom(VALUE_BYTES) for _ in range(4096)]
+PRODUCER = {"enable.idempotence": True, "socket.nagle.disable": True, "queue.buffering.max.messages": 0}
 S3_PORT = int(os.environ.get("HCUBE_BASE_PORT", "19000")) + 80
 
 
@@ -42,7 +43,9 @@ def get(port: int, path: str) -> str:
 @contextmanager
 def store(parent: str | None = None) -> Iterator[list[str]]:
     """Runs an empty S3 server. Yields the options of `hcube local up` for it."""
-    with tempfile.TemporaryDirectory(dir=parent) as directory, running("seaweedfs", ["tests/seaweedfs", directory, str(S3_PORT)]) as server:
+    # A real store takes no CPU time from the peers.
+    program = ["nice", "-n", "19", "tests/seaweedfs"]
+    with tempfile.TemporaryDirectory(dir=parent) as directory, running("seaweedfs", [*program, directory, str(S3_PORT)]) as server:
         try:
             eventually("SeaweedFS starts", Path(directory, "ready").exists)
             yield ["--archive=s3://archive/bench", f"--store-endpoint=http://127.0.0.1:{S3_PORT}", f"--credentials={directory}/credentials"]
@@ -77,7 +80,7 @@ def ends(cluster: Cluster) -> list[int]:
 def fill(cluster: Cluster, gib: float) -> float:
     """Publishes as fast as possible, and returns the messages a second."""
     count = int(gib * 1024 * MIB / VALUE_BYTES)
-    producer = Producer({"bootstrap.servers": cluster.servers, "enable.idempotence": True, "linger.ms": 20})
+    producer = Producer({"bootstrap.servers": cluster.servers, **PRODUCER})
     producer.list_topics(TOPIC, 60)
     start = time.monotonic()
     for number in range(count):
@@ -106,8 +109,7 @@ def publish(cluster: Cluster, rate: float, seconds: float) -> list[Ack]:
             raise RuntimeError(str(error))
         acks.append(Ack(message.partition() or 0, message.offset() or 0, time.monotonic(), message.latency() or 0))
 
-    settings = {"linger.ms": 1, "socket.nagle.disable": True, "queue.buffering.max.messages": 0}
-    producer = Producer({"bootstrap.servers": cluster.servers, **settings})
+    producer = Producer({"bootstrap.servers": cluster.servers, **PRODUCER})
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, "connects", partition=partition)
     producer.flush(60)
@@ -115,7 +117,7 @@ def publish(cluster: Cluster, rate: float, seconds: float) -> list[Ack]:
     for number in range(int(rate * seconds)):
         while time.monotonic() < start + number / rate:
             producer.poll(0.001)
-        producer.produce(TOPIC, VALUES[number % len(VALUES)], partition=number // 16 % PARTITIONS, on_delivery=record)
+        producer.produce(TOPIC, VALUES[number % len(VALUES)], partition=number // 100 % PARTITIONS, on_delivery=record)
     if producer.flush(60):
         raise RuntimeError("messages were not stored")
     return acks

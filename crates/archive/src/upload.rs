@@ -42,6 +42,7 @@ struct PeerUpload {
     bucket: ArchiveBucket,
     order: UploadOrder,
     memory: Rc<UploadMemory>,
+    began_ms: u64,
     deadline_ms: u64,
     queue: RefCell<VecDeque<ShardCapture>>,
 }
@@ -71,24 +72,41 @@ pub(crate) async fn upload(
     }
     // The time may not suffice for all shards, so they take turns.
     let mut queue: Vec<_> = captures.into_iter().flatten().collect();
-    queue.sort_by_cached_key(|_| io.random());
-    let deadline_ms = io.now().mono_ms + order.settings.interval_ms.max(io.config.upload_ms_min);
-    let upload = PeerUpload { bucket, order, memory, deadline_ms, queue: RefCell::new(queue.into()) };
+    queue.sort_by_cached_key(|capture| (delay_ms(&order, capture.shard), io.random()));
+    let began_ms = io.now().mono_ms;
+    let deadline_ms = began_ms + order.settings.interval_ms.max(io.config.upload_ms_min);
+    let upload =
+        PeerUpload { bucket, order, memory, began_ms, deadline_ms, queue: RefCell::new(queue.into()) };
     WorkReport::Uploaded(join_all((0..LANES).map(|_| upload.lane())).await.into_iter().flatten().collect())
 }
 
+/// The partitions of a topic are in consecutive slots. Steps of the golden ratio spread any such run evenly, across all peers.
+fn delay_ms(order: &UploadOrder, shard: ShardId) -> u64 {
+    u64::from(shard.0) * 618 % 1000 * order.spread_ms / 1000
+}
+
 impl PeerUpload {
-    fn next_capture(&self) -> Option<ShardCapture> {
-        let mut queue = self.queue.borrow_mut();
-        let urgent =
-            queue.iter().position(|capture| self.memory.urgent.borrow().contains_key(&capture.shard));
-        queue.remove(urgent.unwrap_or(0))
+    /// Waits for the time of the next shard, unless a deletion or an administrator waits for it.
+    async fn next_capture(&self) -> Option<ShardCapture> {
+        let io = &self.bucket.io;
+        let is_urgent = |capture: &ShardCapture| self.memory.urgent.borrow().contains_key(&capture.shard);
+        loop {
+            let urgent = self.queue.borrow().iter().position(is_urgent);
+            let due_ms = self.began_ms + delay_ms(&self.order, self.queue.borrow().front()?.shard);
+            if urgent.is_some()
+                || due_ms <= io.now().mono_ms
+                || io.meta().archive.requested >= self.order.number
+            {
+                return self.queue.borrow_mut().remove(urgent.unwrap_or(0));
+            }
+            io.sleep(0).await;
+        }
     }
 
     async fn lane(&self) -> Vec<(ShardId, Result<UploadedShard>)> {
         let maintenance_ms = Cell::new(MAINTENANCE_MS.min(self.order.settings.interval_ms / 3));
         let mut reports = Vec::new();
-        while let Some(mut capture) = self.next_capture() {
+        while let Some(mut capture) = self.next_capture().await {
             let report = self.upload_shard(&mut capture, &maintenance_ms).await;
             let is_store_down =
                 report.as_ref().is_err_and(|problem| problem.cause == ArchiveCause::Unavailable);

@@ -30,6 +30,8 @@ pub(crate) struct UploadOrder {
     /// Of the next checkpoint.
     pub number: u64,
     pub running_ms: u64,
+    /// The shards begin at different times within this one. All at once would take the processors and the network from publishers.
+    pub spread_ms: u64,
     /// With the manifests to continue.
     pub shards: BTreeMap<ShardId, Option<ObjectPart>>,
 }

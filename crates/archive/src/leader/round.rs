@@ -21,6 +21,8 @@ const FLOOR_MS_MAX: u64 = 86_400_000;
 const STATE_BYTES_RATE: u64 = 1 << 20;
 /// How much longer than its interval the upload of a peer may take.
 const OVERTIME_MS: u64 = 600_000;
+/// See [`UploadOrder::spread_ms`]. It adds to the age of each restore point.
+const SPREAD_MS_MAX: u64 = 10_000;
 
 type Reports = BTreeMap<ShardId, Result<UploadedShard>>;
 
@@ -83,7 +85,11 @@ impl<'r> CheckpointRound<'r> {
                 .or_default()
                 .insert(*shard, self.next.shards.get(shard).map(|entry| entry.manifest));
         }
-        let uploads = join_all(orders.into_iter().map(|(node, shards)| self.upload(node, shards))).await;
+        let is_routine =
+            !is_retry && self.next.newest.is_some_and(|newest| newest.number == self.state.number);
+        let spread_ms = if is_routine { SPREAD_MS_MAX.min(self.settings.interval_ms / 3) } else { 0 };
+        let uploads =
+            join_all(orders.into_iter().map(|(node, shards)| self.upload(node, shards, spread_ms))).await;
         let reports: Reports = uploads.into_iter().flatten().collect();
         let failures = reports.iter().filter_map(|(shard, report)| Some((*shard, report.as_ref().err()?)));
         let damaged: BTreeMap<_, _> =
@@ -99,7 +105,12 @@ impl<'r> CheckpointRound<'r> {
         }
     }
 
-    async fn upload(&self, node: NodeId, shards: BTreeMap<ShardId, Option<ObjectPart>>) -> Reports {
+    async fn upload(
+        &self,
+        node: NodeId,
+        shards: BTreeMap<ShardId, Option<ObjectPart>>,
+        spread_ms: u64,
+    ) -> Reports {
         let io = &self.bucket.io;
         let Checkpoint { id: round, number, running_ms, .. } = self.next;
         let order = WorkOrder::Upload(UploadOrder {
@@ -107,6 +118,7 @@ impl<'r> CheckpointRound<'r> {
             settings: self.settings.clone(),
             number,
             running_ms,
+            spread_ms,
             shards: shards.clone(),
         });
         let on_node = |problem: ArchiveProblem| problem.cause.with(format!("node {node}: {problem}"));
