@@ -5,7 +5,7 @@ use std::panic::{catch_unwind, set_hook, take_hook};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hcube_core::failpoints::enable;
+use hcube_core::failpoints::{Failpoint, enable};
 use hcube_sim::injected_bug::InjectedBug;
 use hcube_sim::{Scenario, run, run_compacted, run_transactional};
 
@@ -20,10 +20,24 @@ fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
     known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
 
+/// With an archive, the seed chooses one of seven disasters. Some bugs hardly show in the others.
+fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
+    use Failpoint as F;
+    match bug.failpoint() {
+        Some(F::RestoredProducerKeepsId) => seed % 7 < 2,
+        Some(F::ExistingCheckpointAccepted | F::CheckpointsNotListed) => seed % 7 == 1,
+        Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => seed % 7 == 5,
+        _ => true,
+    }
+}
+
 /// A seed that detects the bug, and the violated invariant. Without the bug, the same seed must succeed.
 fn find(bug: InjectedBug, known: Option<u64>) -> Result<(u64, String), String> {
     let fails = |seed, enabled| fails(seed, enabled, bug);
-    let found = known.into_iter().chain(0..SEEDS).find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
+    let found = known
+        .into_iter()
+        .chain((0..SEEDS).filter(|seed| has_its_disaster(bug, *seed)))
+        .find_map(|seed| Some((seed, fails(seed, Some(bug))?)));
     let (seed, failure) = found.ok_or_else(|| format!("not found in {SEEDS} seeds"))?;
     match fails(seed, None) {
         Some(other) => Err(format!("seed {seed} fails without the bug: {other}")),
