@@ -3,6 +3,7 @@
 pub mod args;
 mod inspect;
 mod new_hypercube;
+pub mod options;
 
 use anyhow::{bail, ensure};
 use hcube_api::archive::ArchiveOverview;

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from clusters import HCUBE, Cluster, eventually, hcube, run, running
 from background_bench import MIB, percentile
+from clusters import HCUBE, Cluster, eventually, hcube, run, running
 from confluent_kafka import KafkaError, Message, Producer
 
 TOPIC = "t"

@@ -5,8 +5,8 @@ import itertools
 import json
 from typing import Any
 
-from clusters import HCUBE, TOOLS, Cluster, hcube, kafka, run
 from background_bench import JVM
+from clusters import HCUBE, TOOLS, Cluster, hcube, kafka, run
 
 
 def measure(cluster: Cluster, topic: str, messages: int, partitions: int, seconds: float, old_protocol: bool) -> Any:

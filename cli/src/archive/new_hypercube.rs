@@ -11,7 +11,7 @@ use hcube_cli_common::output::Output;
 use hcube_core::ids::ClusterId;
 use hcube_objects::{ObjectStores, location_of};
 
-use super::args::NewArchiveArgs;
+use super::options::NewArchiveArgs;
 
 impl NewArchiveArgs {
     pub fn usage(&self) -> anyhow::Result<Option<ArchiveUse>> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::archive::args::NewArchiveArgs;
+use crate::archive::options::NewArchiveArgs;
 
 /// Highest base port that leaves room for 64 ports of each of the three kinds.
 const BASE_PORT_MAX: i64 = 65_535 - 264;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hcube_cli_common::units::parse_duration;
 
-use crate::archive::args::NewArchiveArgs;
+use crate::archive::options::NewArchiveArgs;
 
 /// Highest base port that leaves room for the two other ports.
 const BASE_PORT_MAX: i64 = 65_535 - 200;
