@@ -293,6 +293,10 @@ spec:
           jsonPath: .status.slots.underReplicated
           name: Under-replicated
           type: integer
+        - description: Age of the newest restore point in the archive
+          jsonPath: .status.archive.newestRestorePoint
+          name: Restore-point
+          type: date
         - description: Reason of the condition Ready
           jsonPath: .status.conditions[?(@.type=="Ready")].reason
           name: Reason
@@ -501,6 +505,66 @@ spec:
                   x-kubernetes-validations:
                     - message: allowedNamespaces.selector must be set if, and only if, from is Selector
                       rule: (self.from == 'Selector') == has(self.selector)
+                archive:
+                  description: Continuous backup in an object store. Removing this field, or the Hypercube, keeps the objects.
+                  nullable: true
+                  properties:
+                    caSecretName:
+                      description: Secret whose key `ca.crt` has the certificate authorities of the endpoint.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    claimName:
+                      description: Volume claim for a `file://` URL. All peers mount it, and do not start without it.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    endpoint:
+                      description: URL of the server, if it is not that of the cloud provider.
+                      maxLength: 512
+                      nullable: true
+                      pattern: ^https?://[^@?#]+$
+                      type: string
+                    identity:
+                      description: "Uses credentials of the platform instead: WebIdentity on EKS and AKS, PodIdentity on EKS, or InstanceMetadata, also on GKE."
+                      enum:
+                        - WebIdentity
+                        - PodIdentity
+                        - InstanceMetadata
+                      nullable: true
+                      type: string
+                    interval:
+                      description: Time between two restore points, from `1s` to `1h`. The default is `30s`.
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}[smhd]$
+                      type: string
+                    region:
+                      description: Region of an S3 bucket. The default is `us-east-1`.
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    secretName:
+                      description: Secret with the credentials, such as the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. New values need no restart.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    url:
+                      description: "`s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH`, or `file:///archive/PATH` with claimName. Each Hypercube needs its own."
+                      maxLength: 512
+                      pattern: ^((s3|gs|az)://[^/@?#]|file:///)[^@?#]*$
+                      type: string
+                    window:
+                      description: How long restore points stay, such as `36h`. The default is `7d`.
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}[smhd]$
+                      type: string
+                  required:
+                    - url
+                  type: object
                 balanceByLoad:
                   description: Whether leaders move away from a peer that is busy for minutes, and replicas from one whose disk fills first. Each move is an Event. The default is true.
                   nullable: true
@@ -788,6 +852,66 @@ spec:
                         x-kubernetes-int-or-string: true
                       description: Reserved resources. By default 50m of `cpu` and 64Mi of `memory`, each only if it has no limit.
                       type: object
+                  type: object
+                restore:
+                  description: Fills a new hypercube from an archive, whose number of slots it gets. `{}` restores the newest point of `archive`, and continues that archive. It has no effect on a hypercube that exists.
+                  nullable: true
+                  properties:
+                    at:
+                      description: Selects the last restore point up to this time, such as `2026-12-17T08:00:00Z`. Retention then waits for `hcube archive resume`.
+                      format: date-time
+                      nullable: true
+                      type: string
+                    caSecretName:
+                      description: Secret whose key `ca.crt` has the certificate authorities of the endpoint.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    claimName:
+                      description: Volume claim for a `file://` URL. All peers mount it, and do not start without it.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    endpoint:
+                      description: URL of the server, if it is not that of the cloud provider.
+                      maxLength: 512
+                      nullable: true
+                      pattern: ^https?://[^@?#]+$
+                      type: string
+                    identity:
+                      description: "Uses credentials of the platform instead: WebIdentity on EKS and AKS, PodIdentity on EKS, or InstanceMetadata, also on GKE."
+                      enum:
+                        - WebIdentity
+                        - PodIdentity
+                        - InstanceMetadata
+                      nullable: true
+                      type: string
+                    region:
+                      description: Region of an S3 bucket. The default is `us-east-1`.
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    secretName:
+                      description: Secret with the credentials, such as the keys `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. New values need no restart.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    topics:
+                      description: Restores only these topics. Requires url.
+                      items:
+                        type: string
+                      maxItems: 256
+                      type: array
+                    url:
+                      description: Only reads the archive at this URL, whose hypercube may keep running. With claimName, it is `file:///restore/PATH`.
+                      maxLength: 512
+                      nullable: true
+                      pattern: ^((s3|gs|az)://[^/@?#]|file:///)[^@?#]*$
+                      type: string
                   type: object
                 scheduling:
                   default:
@@ -1379,6 +1503,16 @@ spec:
                       rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
                     - message: service.externalAddress must be a host and a port, such as kafka.example.org:9092 or 192.0.2.7:30080
                       rule: "!has(self.externalAddress) || self.externalAddress.matches('^([A-Za-z0-9][-A-Za-z0-9.]*|\\\\[[0-9A-Fa-f:.]+\\\\]):[1-9][0-9]{0,4}$')"
+                serviceAccount:
+                  description: ServiceAccount of the peers.
+                  nullable: true
+                  properties:
+                    annotations:
+                      additionalProperties:
+                        type: string
+                      description: Annotations, such as the role for `archive.identity`. A change restarts the peers one at a time.
+                      type: object
+                  type: object
                 slots:
                   default: 64
                   description: Number of slots. Each slot is a replicated log, and all topics share the slots. A power of two. Cannot be changed after the hypercube was created.
@@ -1459,12 +1593,40 @@ spec:
               x-kubernetes-validations:
                 - message: replicas must be at least replicationFactor (3 by default), as each replica needs its own peer
                   rule: self.replicas >= self.replicationFactor
+                - message: restore requires archive, which it takes over, or restore.url, which it only reads
+                  rule: "!has(self.restore) || has(self.restore.url) || has(self.archive)"
+                - message: restore.topics requires restore.url, because a part of an archive cannot continue it
+                  rule: "!has(self.restore) || has(self.restore.url) || !has(self.restore.topics)"
                 - message: hosts must be host names or IP addresses without ports, such as hcube.example.org or 192.0.2.7
                   rule: "!has(self.hosts) || self.hosts.all(host, host.matches('^([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|[0-9A-Fa-f]*:[0-9A-Fa-f:.]*)$'))"
             status:
               description: The observed state of a hypercube.
               nullable: true
               properties:
+                archive:
+                  description: Restore points of the archive.
+                  nullable: true
+                  properties:
+                    bytes:
+                      description: Size of the messages in the last checkpoint.
+                      minimum: 0.0
+                      type: integer
+                    newestRestorePoint:
+                      description: Time of the newest restore point. It is updated twice a minute.
+                      nullable: true
+                      type: string
+                    oldestRestorePoint:
+                      description: Time of the oldest restore point.
+                      nullable: true
+                      type: string
+                    pendingBytes:
+                      description: Size of the messages that it has left for the next ones.
+                      minimum: 0.0
+                      type: integer
+                  required:
+                    - bytes
+                    - pendingBytes
+                  type: object
                 bootstrapPeers:
                   description: Number of peers at the bootstrap.
                   maximum: 65535.0
@@ -1480,7 +1642,7 @@ spec:
                   nullable: true
                   type: string
                 conditions:
-                  description: "Conditions: Ready, Reconciling, Stalled, Draining, Rebalancing, Degraded and PreviousCAAccepted."
+                  description: "Conditions: Ready, Reconciling, Stalled, Draining, Rebalancing, Degraded, PreviousCAAccepted and, with an archive, Archiving."
                   items:
                     description: Condition contains details for one aspect of the current state of this API Resource.
                     properties:

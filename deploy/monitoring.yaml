@@ -250,6 +250,35 @@ spec:
           summary: 'Peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is late with the check of its files'
           description: 'Damage in messages that no client reads stays unnoticed. Run `hcube cluster scrub`.'
           runbook_url: docs/runbooks.md#hypercubescruboverdue
+      - alert: HypercubeArchiveBehind
+        expr: |-
+          min by (namespace, hypercube) (hcube_archive_restore_point_age_seconds)
+          and on (namespace, hypercube) hypercube:findings{cause="archive-behind"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The newest restore point of {{ $labels.namespace }}/{{ $labels.hypercube }} is {{ $value | humanizeDuration }} old'
+          description: 'A total loss would cost all later messages. `hcube archive status` has the cause.'
+          runbook_url: docs/runbooks.md#hypercubearchivebehind
+      - alert: HypercubeArchiveFailing
+        expr: hypercube:findings{cause=~"archive-(failing|fenced|damaged)"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The archive of {{ $labels.namespace }}/{{ $labels.hypercube }} does not work: {{ $labels.cause }}'
+          description: 'Clients are not affected. `hcube archive status` has the cause.'
+          runbook_url: docs/runbooks.md#hypercubearchivefailing
+      - alert: HypercubeArchiveWaiting
+        expr: hypercube:findings{cause=~"archive-(empty|paused)"}
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The archive of {{ $labels.namespace }}/{{ $labels.hypercube }} has waited for hours: {{ $labels.cause }}'
+          description: 'Its first upload is not complete, or nothing expires until `hcube archive resume`.'
+          runbook_url: docs/runbooks.md#hypercubearchivewaiting
       - alert: HypercubeSlotStateLarge
         expr: max by (namespace, hypercube) (hcube_slot_state_bytes / hcube_slot_state_limit_bytes) > 0.7
         for: 10m
@@ -1603,7 +1632,7 @@ data:
        "gridPos": {
         "x": 0,
         "y": 53,
-        "w": 8,
+        "w": 6,
         "h": 7
        }
       },
@@ -1635,9 +1664,9 @@ data:
         }
        ],
        "gridPos": {
-        "x": 8,
+        "x": 6,
         "y": 53,
-        "w": 8,
+        "w": 6,
         "h": 7
        }
       },
@@ -1669,9 +1698,43 @@ data:
         }
        ],
        "gridPos": {
-        "x": 16,
+        "x": 12,
         "y": 53,
-        "w": 8,
+        "w": 6,
+        "h": 7
+       }
+      },
+      {
+       "id": 36,
+       "type": "timeseries",
+       "title": "Age of the restore point",
+       "description": "What a total loss would cost. Empty without an archive",
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s"
+        },
+        "overrides": []
+       },
+       "options": {},
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "min(hcube_archive_restore_point_age_seconds{namespace=\"$namespace\",hypercube=\"$hypercube\"})",
+         "legendFormat": "newest"
+        }
+       ],
+       "gridPos": {
+        "x": 18,
+        "y": 53,
+        "w": 6,
         "h": 7
        }
       },

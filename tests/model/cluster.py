@@ -30,7 +30,6 @@ class Cluster:
         self.has_tls = has_tls or has_tenants
         self.has_tenants = has_tenants
         self.archive = ["--archive", str(directory / "archive"), "--interval", "2s", "--window", "30s"]
-        self.restores = 0
         self.tls: ssl.SSLContext | None = None
         # The file with the token of each sender. That of most requests has the empty name.
         self.token_files = dict.fromkeys(["", "observer", "administrator"], self.local / "token")
@@ -105,7 +104,6 @@ class Cluster:
                 shutil.rmtree(path)
         self.ports = range(self.ports.start, self.ports.start + PEERS + (len(self.ports) == PEERS))
         self.command("local", "up", "--peers", len(self.ports), "--restore", *self.archive)
-        self.restores += 1
 
     def check_processes(self) -> None:
         for peer in self.command("local", "status", accepted=1)[0]["peers"]:

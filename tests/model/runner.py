@@ -2,6 +2,7 @@
 
 import signal
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -34,15 +35,15 @@ class Rendezvous:
         self.condition = Condition()
         self.running = running
         self.requests: list[str] = []
-        self.round = 0
+        self.rounds: Counter[str] = Counter()
         self.is_closed = False
 
     def request(self, how: str) -> None:
         with self.condition:
             self.requests.append(how)
             self.condition.notify_all()
-            current = self.round
-            self.condition.wait_for(lambda: self.round > current or self.is_closed)
+            current = self.rounds[how]
+            self.condition.wait_for(lambda: self.rounds[how] > current or self.is_closed)
 
     def leave(self) -> None:
         with self.condition:
@@ -54,10 +55,11 @@ class Rendezvous:
             try:
                 while self.running:
                     self.condition.wait_for(lambda: len(self.requests) == self.running)
-                    for how in sorted(set(self.requests)):
+                    # A restore aborts all transactions, so it waits until no sequence wants anything else.
+                    for how in sorted(set(self.requests) - {"restore"} or set(self.requests)):
                         cluster.change(how)
-                    self.requests.clear()
-                    self.round += 1
+                        self.requests = [other for other in self.requests if other != how]
+                        self.rounds[how] += 1
                     self.condition.notify_all()
             finally:
                 self.is_closed = True

@@ -161,10 +161,8 @@ def restart(c: Context, how: str) -> None:
     """Restarts all peers."""
     require(any(topic.ends for topic in c.model.topics.values()))
     c.limit("peers", 1)
-    restores = c.cluster.restores
     c.change_cluster(how)
-    # Another sequence may have requested it.
-    if c.cluster.restores > restores:
+    if how == "restore":
         for producer in list(c.producers):
             expect_aborted(c, producer)
     c.restarted = c.model.tick()

@@ -35,9 +35,6 @@ use file_cache::{FileCache, read_error};
 use pinned::PinnedSegments;
 pub use repair::load_identity;
 
-/// After a batch of this size, a read ends unless one like it still fits. Otherwise the next one would mostly be read in vain.
-const LARGE_BATCH_BYTES: u64 = 64 << 10;
-
 /// The log and the sorted files of one disk.
 #[derive(Debug)]
 pub struct Storage<D: Disk> {
@@ -489,7 +486,6 @@ impl ReadResult<'_> {
         }
         self.last_hole = None;
         self.records += records;
-        let expected = Some(bytes - self.bytes).filter(|last| *last >= LARGE_BATCH_BYTES).unwrap_or(1);
         self.bytes = bytes;
         if base_offset < self.plan.log_start {
             let from = self.plan.from.max(self.plan.log_start);
@@ -505,7 +501,7 @@ impl ReadResult<'_> {
         } else {
             self.batches.push(batch);
         }
-        Ok(self.bytes + expected <= self.plan.max_bytes && self.records < self.plan.max_records)
+        Ok(self.bytes < self.plan.max_bytes && self.records < self.plan.max_records)
     }
 }
 

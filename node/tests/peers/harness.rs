@@ -240,3 +240,9 @@ impl TestHypercube {
         .await
     }
 }
+
+/// Stops a node whose server has shut down. Like the program, it first waits for the tasks of the closed connections.
+pub async fn shut_down(node: Arc<Node>) {
+    eventually("the end of all requests", async || (Arc::strong_count(&node) == 1).then_some(())).await;
+    Arc::into_inner(node).expect("the only reference").shutdown().await;
+}

@@ -22,7 +22,7 @@ async fn stopped_peers_take_the_majority_down_but_do_not_lose_it() {
     for _ in 0..2 {
         let peer = cube.peers.pop().unwrap();
         peer.server.shutdown().await;
-        std::sync::Arc::into_inner(peer.node).expect("the only reference").shutdown().await;
+        crate::harness::shut_down(peer.node).await;
     }
     let cluster = eventually("every slot is without a majority", async || {
         let cluster = send(cube.get(0, "/v1/cluster")).await.json();

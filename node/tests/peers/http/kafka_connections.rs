@@ -1,7 +1,5 @@
 //! Connections of Kafka clients: their logins, the addresses that they get, and their end at an isolated peer.
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 use hcube_node::server::Config;
 use kacrab_protocol::generated::{
@@ -78,9 +76,7 @@ async fn clients_leave_an_isolated_peer() {
     let mut cube = start(3, Config { timeout_ms: 1_000, ..Config::default() }).await;
     for peer in cube.peers.split_off(1) {
         peer.server.shutdown().await;
-        eventually("the end of all requests", async || (Arc::strong_count(&peer.node) == 1).then_some(()))
-            .await;
-        Arc::into_inner(peer.node).unwrap().shutdown().await;
+        crate::harness::shut_down(peer.node).await;
     }
     // The peer may still take itself for the leader, and does not know the outcome then.
     eventually("a publish without a leader", async || {

@@ -207,5 +207,5 @@ async fn a_shutdown_completes_the_batches_in_flight() {
         answered += 1;
     }
     assert!(answered <= 100);
-    std::sync::Arc::into_inner(peer.node).expect("the only reference").shutdown().await;
+    crate::harness::shut_down(peer.node).await;
 }

@@ -209,6 +209,6 @@ async fn a_shutdown_ends_subscriptions_with_not_ready() {
     let end = live.next().await.expect("a problem event");
     assert!(end.event == sse::PROBLEM && end.data.contains("not-ready"), "{}", end.data);
     assert!(tokio::net::TcpStream::connect(address).await.is_err(), "the port is closed");
-    std::sync::Arc::into_inner(peer.node).expect("the only reference").shutdown().await;
+    crate::harness::shut_down(peer.node).await;
     cube.publish(0, "t", "after the shutdown").await;
 }
