@@ -26,7 +26,7 @@ struct FigureTable {
     figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 7] = [
+const TABLES: [FigureTable; 6] = [
     FigureTable {
         name: "comparison",
         columns: &[
@@ -84,20 +84,12 @@ const TABLES: [FigureTable; 7] = [
     },
     FigureTable {
         name: "topics",
-        columns: &[
-            ("10 topics", "10"),
-            ("100 topics", "100"),
-            ("1,000 topics", "1000"),
-            ("10,000 topics", "10000"),
+        columns: &[("10,000 topics", "hcube")],
+        rows: &[
+            ("64 messages in flight to one of the topics", "w9-one"),
+            ("256 messages in flight to all topics", "w9-all"),
         ],
-        rows: GROWTH_ROWS,
-        figure: |results, topics, load| growth(results, &format!("{load}-topics"), topics, "1"),
-    },
-    FigureTable {
-        name: "peers",
-        columns: &[("5 peers", "5"), ("8 peers", "8"), ("16 peers", "16")],
-        rows: GROWTH_ROWS,
-        figure: |results, peers, load| growth(results, &format!("{load}-peers"), peers, "3"),
+        figure: median,
     },
     FigureTable {
         name: "work queues",
@@ -133,8 +125,6 @@ const TABLES: [FigureTable; 7] = [
 ];
 
 const SAME_CLIENT: &[(&str, &str)] = &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")];
-const GROWTH_ROWS: &[(&str, &str)] =
-    &[("64 messages in flight to one of the topics", "w2"), ("256 messages in flight to all topics", "w4")];
 
 /// Rows of the comparison in the README.
 const HEADLINES: [&str; 5] = [
@@ -153,12 +143,6 @@ fn median(results: &Results, system: &str, metric: &str) -> Option<f64> {
 
 fn median_in_memory(results: &Results, system: &str, metric: &str) -> Option<f64> {
     results.spread(system, metric).filter(|_| results.in_memory).map(|spread| spread.median)
-}
-
-/// The rate at a step of a series, divided by that at its first step.
-fn growth(results: &Results, series: &str, step: &str, first: &str) -> Option<f64> {
-    let rate = |step: &str| median(results, "hcube", &format!("w9-{series}-{step}"));
-    Some(rate(step)? / rate(first)?)
 }
 
 /// Updates both pages below `root`, the directory of the repository.
@@ -291,15 +275,6 @@ mod tests {
             let has_changed = |name| between(&updated, name).unwrap().1 != between(&page, name).unwrap().1;
             assert_eq!((has_changed("in memory"), has_changed("busy topic")), (in_memory, !in_memory));
         }
-    }
-
-    #[test]
-    fn growth_is_relative_to_the_first_step() {
-        let mut results = Results::default();
-        results.add("hcube", "w9-w2-peers-5", 100.0);
-        assert_eq!(growth(&results, "w2-peers", "5", "3"), None);
-        results.add("hcube", "w9-w2-peers-3", 200.0);
-        assert_eq!(growth(&results, "w2-peers", "5", "3"), Some(0.5));
     }
 
     #[test]
