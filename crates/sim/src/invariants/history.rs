@@ -180,6 +180,14 @@ fn check_records(id: PartitionId, state: &PartitionState, all: &ProducedRecords,
             );
             continue;
         }
+        // It may have been aborted and cleared between capture and upload. If it commits instead, later checkpoints fail this check.
+        let mut open = state.open_transactions().iter().filter_map(|open| open.records.as_ref());
+        if restored.is_none()
+            && *offset < decision.clear_below
+            && open.any(|open| open.producer == *producer && (open.first..open.end).contains(offset))
+        {
+            continue;
+        }
         let is_replaced =
             successors.insert(&record.key, *offset).is_some_and(|successor| successor < decision.below);
         let may_be_gone = is_replaced || (record.has_null_value() && *offset < decision.horizon);
