@@ -112,7 +112,7 @@ impl KafkaConnection {
         let shared = &Shared {
             login: KafkaLogin::new(&self.service, &self.client, self.user.clone()),
             throttle: Throttle::new(&self.client.limits.rates),
-            producer: ProducerConnection::new(redirects),
+            producer: ProducerConnection::new(Arc::clone(&self.client.state), redirects),
             consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),

@@ -29,6 +29,7 @@ use super::redirect::ClientRedirects;
 use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
 use super::validate::{parse_batch, validate};
+use crate::service::access::connection::ConnectionState;
 use crate::service::broker::{BrokerClient, topic_ref};
 use crate::service::publish::append::{Appended, OrderedAppender, publish_target};
 use crate::service::publish::key_layout::announce_strays;
@@ -39,6 +40,7 @@ pub(super) struct ProducerConnection {
     appender: OrderedAppender,
     open_batches: Arc<Mutex<OpenBatches<(Name, i32)>>>,
     opened: Instant,
+    state: Arc<ConnectionState>,
     pub redirects: ClientRedirects,
 }
 
@@ -85,11 +87,12 @@ impl Transactional<'_> {
 }
 
 impl ProducerConnection {
-    pub fn new(redirects: ClientRedirects) -> Self {
+    pub fn new(state: Arc<ConnectionState>, redirects: ClientRedirects) -> Self {
         Self {
             appender: OrderedAppender::new(),
             open_batches: Arc::default(),
             opened: Instant::now(),
+            state,
             redirects,
         }
     }
@@ -173,7 +176,10 @@ impl ProducerConnection {
             let Some(batch) = open else { return response };
             let mut batches = connection.open_batches();
             let is_gap = ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber;
-            if is_gap && batches.awaits_previous(&partition, batch) {
+            if is_gap
+                && (batches.awaits_previous(&partition, batch)
+                    || (connection.is_librdkafka() && batches.grant_retry(&partition, batch)))
+            {
                 response = refuse_successor(index);
             }
             if !ErrorCode::from(response.error_code).is_retriable() {
@@ -227,6 +233,14 @@ impl ProducerConnection {
                 }
             }
         })
+    }
+
+    /// Confluent's bindings replace the name of the library with their own.
+    fn is_librdkafka(&self) -> bool {
+        self.state
+            .software
+            .get()
+            .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
     }
 
     fn open_batches(&self) -> MutexGuard<'_, OpenBatches<(Name, i32)>> {

@@ -4,7 +4,8 @@
 //!   producer continues after its state has expired. If its first batch fails and the second one is accepted, the first one can
 //!   never be stored. So only the earliest open batch may begin.
 //! - **Whether a gap in the sequences is temporary.** After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka takes a new epoch, in which
-//!   it may store messages twice. So a batch behind an open one gets a temporary error.
+//!   it may store messages twice. So a batch behind an open one gets a temporary error. When a leader changes, librdkafka can also
+//!   send a batch ahead of one that has just failed on another connection, and that code would end it. So it gets a second try.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,8 @@ struct PartitionBatches {
     /// The batches that would follow the last one that has arrived, and the last one that has ended.
     after_arrived: BatchProducer,
     after_ended: BatchProducer,
+    /// The last batch that got a second try after a gap.
+    retried: Option<BatchProducer>,
 }
 
 /// A batch that has arrived.
@@ -87,6 +90,14 @@ impl<Partition: Ord + Clone> OpenBatches<Partition> {
         batch.is_successor
             && self.0.get(partition).is_some_and(|batches| batches.after_ended != batch.producer)
             && !failpoints::is_enabled(Failpoint::GapBehindOpenBatch)
+    }
+
+    /// Whether the batch before this one may have failed elsewhere. Returns true once for a batch.
+    pub fn grant_retry(&mut self, partition: &Partition, batch: OpenBatch) -> bool {
+        self.0.get_mut(partition).is_some_and(|batches| {
+            batches.after_ended != batch.producer
+                && batches.retried.replace(batch.producer) != Some(batch.producer)
+        })
     }
 
     /// Records that the producer will not send a batch again.

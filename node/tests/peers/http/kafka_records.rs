@@ -244,6 +244,20 @@ async fn the_batch_behind_a_temporary_failure_gets_a_temporary_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn librdkafka_may_send_a_batch_ahead_of_one_that_failed_at_another_peer() {
+    let (_cube, mut client) = start(1, &[]).await;
+    let hello = ApiVersionsRequestData::default().with_client_software_name("librdkafka".to_owned().into());
+    client.request(ApiKey::ApiVersions, 3, |out| hello.write(out, 3).unwrap()).await;
+    let (again, gap) = (Err(ErrorCode::NotEnoughReplicas), Err(ErrorCode::OutOfOrderSequenceNumber));
+    let closed = [(0, Ok(0)), (2, again), (1, Ok(1)), (3, again), (2, Ok(2)), (3, Ok(3))];
+    let lasting = [(5, again), (6, again), (5, gap), (6, gap)];
+    for (sequence, expected) in closed.into_iter().chain(lasting) {
+        let batch = Sent::new(0, &[record(1)]).of_producer(1, sequence);
+        assert_eq!(produce(&mut client, batch).await, expected, "sequence {sequence}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_settings_of_a_topic_refuse_batches() {
     let settings = [("cleanup.policy", "compact"), ("message.timestamp.before.max.ms", "60000")];
     let (_cube, mut client) = start(1, &settings).await;
