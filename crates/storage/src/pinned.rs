@@ -2,7 +2,7 @@
 //!
 //! A flush copies batches from the log to a sorted file. If a segment has many batches of the shard, the sorted
 //! file instead refers to them in the segment, and a hard link keeps ("pins") the segment after the log has released
-//! it. When little of a pinned segment is live, its files are rewritten to free the space.
+//! it. When little of the segments of a file is live, it is rewritten to free the space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,15 +16,15 @@ use hcube_log::{LogPosition, LogReader, SortedFileId};
 pub(super) const MIN_BATCH_BYTES: u64 = 4 << 10;
 /// A segment is pinned only if at least 1/64 of it belongs to the shard.
 const MIN_SHARE: u64 = 64;
-/// A pinned segment is underused if less than this percentage of it is live.
+/// Pinned segments are underused if less than this percentage of them is live.
 const MIN_LIVE_PERCENT: u64 = 66;
 
 /// All pinned segments of a disk.
 #[derive(Debug, Default)]
 pub(super) struct PinnedSegments {
     segments: BTreeMap<u64, SegmentUse>,
-    /// Files that [`PinnedSegments::take_underused`] has returned.
-    reported: BTreeSet<SortedFileId>,
+    /// The segments of each file that [`PinnedSegments::take_underused`] has not returned.
+    unreported: BTreeMap<SortedFileId, Vec<u64>>,
 }
 
 #[derive(Debug)]
@@ -46,6 +46,7 @@ impl PinnedSegments {
 
     /// Adds the segments that a file pins.
     pub fn add<D: Disk>(&mut self, disk: &D, file: SortedFileId, pinned: &[PinnedSegment]) {
+        self.unreported.insert(file, pinned.iter().map(|segment| segment.number).collect());
         for PinnedSegment { number, bytes } in pinned {
             // If the size cannot be read, 0 makes sure that the segment never counts as underused.
             let segment_bytes = || sorted::pinned_segment_bytes(disk, file, *number).unwrap_or_default();
@@ -57,7 +58,7 @@ impl PinnedSegments {
 
     /// Removes a deleted file.
     pub fn remove_file(&mut self, file: SortedFileId) {
-        self.reported.remove(&file);
+        self.unreported.remove(&file);
         self.segments.retain(|_, segment| {
             segment.files.remove(&file);
             !segment.files.is_empty()
@@ -65,18 +66,24 @@ impl PinnedSegments {
     }
 
     /// Returns a file that pins an underused segment: the one with the least data in it. Returns each file only once.
+    ///
+    /// The whole file is copied, so its segments must also be underused together.
     pub fn take_underused<D: Disk>(&mut self, reader: &LogReader<D>) -> Option<SortedFileId> {
-        let underused = self.segments.iter().find_map(|(number, SegmentUse { bytes, files })| {
-            let live = files.values().sum::<u64>() * 100;
+        let are_underused = |numbers: &[u64]| {
             // Segments that are still part of the log cannot be deleted anyway.
-            if live >= bytes * MIN_LIVE_PERCENT || reader.segment_bytes(*number).is_some() {
-                return None;
-            }
-            let unreported = files.iter().filter(|(file, _)| !self.reported.contains(file));
-            unreported.min_by_key(|(_, live)| **live).map(|(file, _)| *file)
+            let released = numbers.iter().filter(|number| reader.segment_bytes(**number).is_none());
+            let segments = released.map(|number| &self.segments[number]);
+            let live: u64 = segments.clone().flat_map(|segment| segment.files.values()).sum();
+            live * 100 < segments.map(|segment| segment.bytes).sum::<u64>() * MIN_LIVE_PERCENT
+        };
+        let mut segments = self.segments.iter().filter(|(number, _)| are_underused(&[**number]));
+        let file = segments.find_map(|(_, segment)| {
+            let is_due = |file| self.unreported.get(file).is_some_and(|numbers| are_underused(numbers));
+            let due = segment.files.iter().filter(|(file, _)| is_due(*file));
+            due.min_by_key(|(_, live)| **live).map(|(file, _)| *file)
         })?;
-        self.reported.insert(underused);
-        Some(underused)
+        self.unreported.remove(&file);
+        Some(file)
     }
 }
 
@@ -110,4 +117,25 @@ pub(super) fn batch_position(
     let LogPosition { segment, offset, length } = entry;
     let header_bytes = u64::from(length).checked_sub(batch_bytes as u64)?;
     segments.contains(&segment).then_some(PinnedBatch { segment, offset: u64::from(offset) + header_bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use hcube_log::disk::faulty::FaultyDisk;
+    use hcube_log::{Config, Log};
+
+    use super::*;
+
+    #[test]
+    fn one_underused_segment_does_not_rewrite_a_large_file() {
+        let config = Config { segment_bytes: 4096, ..Config::default() };
+        let reader = Log::open(FaultyDisk::new(), config).unwrap().0.reader();
+        let file = SortedFileId::default();
+        for (live, expected) in [([10, 99, 99], None), ([10, 99, 80], Some(file))] {
+            let uses = live.map(|live| SegmentUse { bytes: 100, files: [(file, live)].into() });
+            let unreported = [(file, vec![7, 8, 9])].into();
+            let mut pinned = PinnedSegments { segments: (7..).zip(uses).collect(), unreported };
+            assert_eq!(pinned.take_underused(&reader), expected);
+        }
+    }
 }

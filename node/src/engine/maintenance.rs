@@ -80,7 +80,8 @@ impl MaintenanceThread {
 
     fn flush(&self, flush: Flush) {
         let (shard, merged) = (flush.shard, flush.merged.len());
-        self.scheduler.enter(DiskShare::Steady);
+        // A compaction waits for the merges of its slot.
+        self.scheduler.enter(if merged == 0 { DiskShare::Steady } else { DiskShare::Spare });
         let result = self.storage.flush(flush);
         self.scheduler.enter(DiskShare::Spare);
         match &result {
