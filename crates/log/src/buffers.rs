@@ -20,12 +20,22 @@ struct FreeBuffers {
     buffers: VecDeque<Vec<u8>>,
     bytes: usize,
     bytes_max: usize,
+    lent_bytes: usize,
+    /// The most that was lent at once. A flush needs one buffer at a time, and would fill the pool with its many sizes.
+    lent_bytes_max: usize,
     was_used: bool,
 }
 
 impl BufferPool {
     const fn new() -> Self {
-        Self(Mutex::new(FreeBuffers { buffers: VecDeque::new(), bytes: 0, bytes_max: 0, was_used: false }))
+        Self(Mutex::new(FreeBuffers {
+            buffers: VecDeque::new(),
+            bytes: 0,
+            bytes_max: 0,
+            lent_bytes: 0,
+            lent_bytes_max: 0,
+            was_used: false,
+        }))
     }
 
     /// Limits the memory of the free buffers.
@@ -38,6 +48,7 @@ impl BufferPool {
         let mut free = self.0.lock();
         if !std::mem::take(&mut free.was_used) {
             free.shrink_to(0);
+            free.lent_bytes_max = 0;
         }
     }
 
@@ -53,14 +64,16 @@ impl BufferPool {
         }
         // Few sizes, which waste an eighth at most.
         let size = length.next_multiple_of(length.next_power_of_two() / 16);
-        let reused = self.0.lock().take(size);
+        let reused = self.0.lock().take(length, size);
         let mut lent = LentBuffer { buffer: reused.unwrap_or_else(|| vec![0; size]), length, pool: self };
         fill(&mut lent.buffer[..length]).map(|()| Bytes::from_owner(lent))
     }
 }
 
 impl FreeBuffers {
-    fn take(&mut self, size: usize) -> Option<Vec<u8>> {
+    fn take(&mut self, length: usize, size: usize) -> Option<Vec<u8>> {
+        self.lent_bytes += length;
+        self.lent_bytes_max = self.lent_bytes_max.max(self.lent_bytes);
         self.was_used = true;
         let at = self.buffers.iter().rposition(|buffer| (size..=size + size / 4).contains(&buffer.len()))?;
         self.buffers.remove(at).inspect(|buffer| self.bytes -= buffer.len())
@@ -92,7 +105,8 @@ impl Drop for LentBuffer {
         let free = &mut *self.pool.0.lock();
         free.bytes += self.buffer.len();
         free.buffers.push_back(std::mem::take(&mut self.buffer));
-        free.shrink_to(free.bytes_max);
+        free.lent_bytes -= self.length;
+        free.shrink_to(free.bytes_max.min(2 * free.lent_bytes_max));
     }
 }
 
@@ -123,5 +137,8 @@ mod tests {
         assert_eq!(free(), 65_536);
         POOL.trim();
         assert_eq!(free(), 0);
+        POOL.set_limit(usize::MAX);
+        (1..=8).for_each(|step| drop(filled(step << 16, 4)));
+        assert_eq!(free(), (7 + 8) << 16, "one at a time");
     }
 }

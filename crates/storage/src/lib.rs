@@ -8,6 +8,7 @@ mod compaction;
 mod file_cache;
 mod key_map;
 mod pinned;
+mod read_result;
 mod repair;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub use compaction::KEY_MAP_BYTES;
 use file_cache::{FileCache, read_error};
 use pinned::PinnedSegments;
+use read_result::ReadResult;
 pub use repair::load_identity;
 
 /// The log and the sorted files of one disk.
@@ -116,15 +118,7 @@ impl<D: Disk> Storage<D> {
     /// [`ReadError::Gone`] if batches were moved or deleted since the plan was made, [`ReadError::Failed`] if they are
     /// damaged.
     pub fn read(&self, plan: &ReadPlan) -> Result<Vec<StoredBatch>, ReadError> {
-        let mut result = ReadResult {
-            plan,
-            batches: Vec::new(),
-            bytes: 0,
-            records: 0,
-            next: None,
-            passed: 0,
-            last_hole: None,
-        };
+        let mut result = ReadResult::new(plan);
         for source in &plan.sources {
             let has_more = match source {
                 BatchSource::Memory(batch) => result.push(batch.clone())?,
@@ -344,9 +338,11 @@ impl<D: Disk> Storage<D> {
             let stored_end = open.partitions().get(&(topic, partition)).map(|range| range.end_offset);
             from = from.max(found.or(stored_end).unwrap_or(0));
         }
-        for row in self.file_rows(file, (topic, partition), from..end, newest_ms) {
+        for (row, next_bytes) in self.rows_with_next_size(file, (topic, partition), from..end, newest_ms) {
             let Row { base_offset, timestamp_ms, batch, .. } = row.map_err(|error| read_error(&error))?;
-            if !result.push(StoredBatch { base_offset, timestamp_ms, batch })? {
+            if !result.push(StoredBatch { base_offset, timestamp_ms, batch })?
+                || next_bytes.is_some_and(|bytes| !result.has_room(bytes))
+            {
                 return Ok(false);
             }
         }
@@ -362,6 +358,17 @@ impl<D: Disk> Storage<D> {
         offsets: Range<u64>,
         newest_ms: u64,
     ) -> impl Iterator<Item = Result<Row, SortedError>> {
+        self.rows_with_next_size(file, partition, offsets, newest_ms).map(|(row, _)| row)
+    }
+
+    /// The same with the size of the following batch, where known. A read then need not fetch one that exceeds its limit.
+    fn rows_with_next_size(
+        &self,
+        file: &SortedFileMeta,
+        partition: PartitionId,
+        offsets: Range<u64>,
+        newest_ms: u64,
+    ) -> impl Iterator<Item = (Result<Row, SortedError>, Option<u64>)> {
         let open = self.files.open(file).and_then(|open| {
             if open.partitions().get(&partition).is_some_and(|range| range.end_offset >= offsets.end) {
                 return Ok(open);
@@ -370,15 +377,14 @@ impl<D: Disk> Storage<D> {
             self.files.refresh(file);
             self.files.open(file)
         });
-        let (rows, error) = match open {
+        let (mut rows, mut error) = match open {
             Ok(open) => (Some(open.range(partition.0, partition.1, offsets.clone())), None),
             Err(error) => (None, Some(Err(error))),
         };
-        let mut rows = rows.into_iter().flatten().chain(error);
         let mut next = offsets.start;
         std::iter::from_fn(move || {
             let offset = Some(next).filter(|next| *next < offsets.end)?;
-            let row = match rows.next() {
+            let row = match error.take().or_else(|| rows.as_mut()?.next()) {
                 Some(Ok(row)) if row.base_offset <= offset => {
                     Ok(cut_hole(Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, &offsets))
                 }
@@ -386,10 +392,11 @@ impl<D: Disk> Storage<D> {
                 _ => Err(SortedError::Missing { id: file.id, offset }),
             };
             next = row.as_ref().map_or(u64::MAX, Row::end_offset);
-            Some(row.inspect_err(|_| {
+            if row.is_err() {
                 self.files.refresh(file);
                 self.read_failed(DiskPart::File(file.id), Some((partition, offset)));
-            }))
+            }
+            Some((row, rows.as_ref().and_then(|rows| rows.next_batch_bytes())))
         })
     }
 
@@ -411,97 +418,6 @@ impl<D: Disk> Storage<D> {
             _ => ReadError::Failed(error.to_string()),
         })?;
         batch_of(&entry).ok_or_else(|| ReadError::Failed("the log entry has no record batch".to_owned()))
-    }
-}
-
-/// The batches of a read in progress.
-struct ReadResult<'p> {
-    plan: &'p ReadPlan,
-    batches: Vec<StoredBatch>,
-    bytes: u64,
-    records: u64,
-    /// The offset after the last batch; `None` before the first one.
-    next: Option<u64>,
-    /// The end of the last source in a file.
-    passed: u64,
-    /// The first offset and the timestamp of the holes after the last record.
-    last_hole: Option<(u64, u64)>,
-}
-
-impl ReadResult<'_> {
-    fn finish(mut self) -> Vec<StoredBatch> {
-        let filter = &self.plan.filter;
-        if let Some((base_offset, timestamp_ms)) = self.last_hole.filter(|_| filter.reports_last_hole) {
-            let end = self.next.into_iter().chain(filter.end).min().unwrap_or_default();
-            if let span @ 1.. = u32::try_from(end.saturating_sub(base_offset)).unwrap_or(u32::MAX) {
-                self.batches.push(StoredBatch {
-                    base_offset,
-                    timestamp_ms,
-                    batch: Batch::hole(span).bytes().clone(),
-                });
-            }
-        }
-        self.batches
-    }
-
-    /// Whether a batch with this timestamp is too old. Only the first ones are: after a correction of the slot's time, later
-    /// batches may have earlier timestamps.
-    fn skips(&self, timestamp_ms: u64) -> bool {
-        self.next.is_none() && timestamp_ms < self.plan.timestamp_ms
-    }
-
-    /// Adds a batch, unless it is too old or exceeds the limits of the plan. Returns whether the plan needs more.
-    fn push(&mut self, batch: StoredBatch) -> Result<bool, ReadError> {
-        let StoredBatch { base_offset, timestamp_ms, .. } = batch;
-        if self.skips(timestamp_ms) {
-            return Ok(true);
-        }
-        let bytes = self.bytes + batch.batch.len() as u64;
-        let is_beyond = self.plan.filter.end.is_some_and(|end| base_offset >= end);
-        if is_beyond || (!self.batches.is_empty() && bytes > self.plan.max_bytes) {
-            return Ok(false);
-        }
-        let is_decoded = is_sparse(&batch.batch) || base_offset < self.plan.log_start;
-        let parse = if is_decoded { Batch::parse } else { Batch::parse_stored };
-        let parsed =
-            parse(batch.batch.clone()).map_err(|error| damaged(&error, self.plan.partition, base_offset))?;
-        if self.next.is_some_and(|next| next != base_offset) {
-            let next = self.next.unwrap_or_default();
-            let message = format!("records are missing: found offset {base_offset} instead of {next}");
-            return Err(ReadError::Failed(message));
-        }
-        let end = base_offset + u64::from(parsed.records_count());
-        self.next = Some(end);
-        let skipped = self.plan.from.saturating_sub(base_offset);
-        let records = if parsed.is_sparse() && !self.plan.keeps_holes {
-            parsed.deltas().filter(|delta| u64::from(*delta) >= skipped).count() as u64
-        } else {
-            u64::from(parsed.records_count()).saturating_sub(skipped)
-        };
-        if (records == 0 && parsed.is_sparse())
-            || self.plan.filter.aborted.contains(parsed.producer().id, end)
-        {
-            self.last_hole.get_or_insert((base_offset.max(self.plan.from), timestamp_ms));
-            return Ok(true);
-        }
-        self.last_hole = None;
-        self.records += records;
-        self.bytes = bytes;
-        if base_offset < self.plan.log_start {
-            let from = self.plan.from.max(self.plan.log_start);
-            let mut part = part_from(&parsed, base_offset, from)?;
-            if self.plan.filter.end.is_some() {
-                // Readers recognize the batches of open transactions by their producers.
-                part = part.of_producer(parsed.producer().id);
-            }
-            self.batches.push(StoredBatch { base_offset: from, timestamp_ms, batch: part.bytes().clone() });
-            if from + u64::from(part.records_count()) < end {
-                return Ok(false);
-            }
-        } else {
-            self.batches.push(batch);
-        }
-        Ok(self.bytes < self.plan.max_bytes && self.records < self.plan.max_records)
     }
 }
 
@@ -528,10 +444,4 @@ fn damaged(error: &BatchError, (topic, partition): PartitionId, base_offset: u64
     ReadError::Failed(format!(
         "damaged batch at offset {base_offset} of partition {partition} of topic {topic}: {error}"
     ))
-}
-
-/// Copies the records from an offset on. Of a large batch, only some of them fit into a part.
-fn part_from(batch: &Batch, base_offset: u64, from: u64) -> Result<Batch, ReadError> {
-    let part = batch.part(u32::try_from(from - base_offset).unwrap_or(u32::MAX));
-    part.map_err(|error| ReadError::Failed(format!("no record at offset {from}: {error}")))
 }

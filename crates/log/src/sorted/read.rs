@@ -234,6 +234,12 @@ impl<D: Disk> Iterator for Rows<D> {
 }
 
 impl<D: Disk> Rows<D> {
+    /// The size of the next batch, if its header has been read ahead. No checksum has verified it yet.
+    pub fn next_batch_bytes(&self) -> Option<u64> {
+        let length = self.buffer.first_chunk().filter(|_| !self.ended)?;
+        Some(u32::from_le_bytes(*length).into())
+    }
+
     /// Reads the next row. If its checksum is wrong, tries the row that its length leads to, and returns the error beside that.
     fn read_past_damage(&mut self) -> (Result<Row, SortedError>, Option<SortedError>) {
         let before = self.position;
