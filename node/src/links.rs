@@ -33,7 +33,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use hcube_broker::Frame;
@@ -213,6 +213,19 @@ impl Links {
     pub fn send(&self, to: NodeId, frame: Frame) {
         self.shared.table.send(to, frame, &self.shared.metrics);
     }
+
+    /// Sends a small frame, which may be lost, together with the next one.
+    pub fn send_with_next(&self, to: NodeId, frame: Frame) {
+        if let Some(outbox) = self.shared.table.outbox(to) {
+            outbox.hold_frame(frame);
+        }
+    }
+}
+
+/// The time until the clock shows a multiple of the interval. The timers of all links then share one wake-up.
+fn until_next(interval: Duration) -> Duration {
+    let passed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() % interval.as_micros();
+    interval.saturating_sub(Duration::from_micros(passed.try_into().unwrap_or_default()))
 }
 
 impl Shared {

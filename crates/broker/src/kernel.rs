@@ -66,11 +66,16 @@ impl Kernel {
 
     pub fn tick(&mut self) {
         self.env.ticks += 1;
-        if self.env.vitals.tick(self.env.now.mono_ms) {
+        let is_beat = self.env.vitals.tick(self.env.now.mono_ms);
+        if is_beat {
             self.beat();
         }
         self.replicas.shards.set_overloaded(self.env.vitals.is_overloaded());
         self.replicas.shards.tick();
+        // Under overload, each tick is a beat.
+        if is_beat && !self.env.vitals.is_overloaded() {
+            self.replicas.shards.align_heartbeats();
+        }
         self.release_stalled_commits();
         self.suspect_leaders();
         self.replicas.update_freshness(&self.env);

@@ -129,6 +129,20 @@ impl Shard {
             || self.commits.must_be_written()
     }
 
+    /// Sends the next heartbeat of a leader now, unless this tick has sent one. Returns whether it did.
+    pub fn advance_heartbeat(&mut self) -> bool {
+        let is_due = self.leads() && self.raw.raft.heartbeat_elapsed() > 0;
+        if is_due {
+            // Only ticks restart the interval. These must not count towards the check of the quorum.
+            let elapsed = std::mem::take(&mut self.raw.raft.election_elapsed);
+            while self.raw.raft.heartbeat_elapsed() > 0 {
+                self.raw.tick();
+            }
+            self.raw.raft.election_elapsed = elapsed;
+        }
+        is_due
+    }
+
     pub fn step(&mut self, from: NodeId, envelope: Envelope) {
         let known = self.nodes.get(&envelope.from) == Some(&from);
         if !known || envelope.to != self.replica || !self.trust.admits(&envelope.message) {

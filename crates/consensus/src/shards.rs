@@ -144,6 +144,15 @@ impl Shards {
         }
     }
 
+    /// Makes all leaders send their heartbeats at this tick, and in step afterwards. Each frame wakes its receiver.
+    pub fn align_heartbeats(&mut self) {
+        for (id, shard) in self.shards.iter_mut() {
+            if shard.advance_heartbeat() {
+                self.active.insert(*id);
+            }
+        }
+    }
+
     /// Handles a message from a node. The caller must have authenticated the node. Messages for unknown replicas, or
     /// from a replica of a different node, are dropped.
     pub fn step(&mut self, from: NodeId, envelope: Envelope) {

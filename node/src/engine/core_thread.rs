@@ -8,7 +8,9 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use hcube_broker::coordinator::CoordinatorInput;
-use hcube_broker::{Action, BatchSource, Event, LocalRecords, Peer, ReadPlan, Reply, RequestId, Status};
+use hcube_broker::{
+    Action, BatchSource, Event, Frame, LocalRecords, Peer, ReadPlan, Reply, RequestId, Status,
+};
 use hcube_core::meta::Meta;
 use hcube_log::disk::RealDisk;
 use hcube_storage::Storage;
@@ -252,8 +254,9 @@ impl Core {
     /// Executes the resulting actions, until there are none left.
     fn process_actions(&mut self) {
         loop {
-            for action in self.peer.take_actions() {
-                self.execute(action);
+            let mut actions = self.peer.take_actions().into_iter();
+            while let Some(action) = actions.next() {
+                self.execute(action, actions.as_slice());
             }
             if self.internal_events.is_empty() {
                 break;
@@ -281,11 +284,18 @@ impl Core {
         }
     }
 
-    fn execute(&mut self, action: Action) {
+    fn execute(&mut self, action: Action, later: &[Action]) {
         let outputs = &self.outputs;
         match action {
             Action::Write(write) => outputs.log_job(LogJob::Write(write)),
             Action::RenewLog => outputs.log_job(LogJob::Renew),
+            Action::Send { to, frame: frame @ (Frame::Pulse(_) | Frame::Clock { .. }) }
+                if later
+                    .iter()
+                    .any(|action| matches!(action, Action::Send { to: next, .. } if *next == to)) =>
+            {
+                outputs.links.send_with_next(to, frame);
+            }
             Action::Send { to, frame } => outputs.links.send(to, frame),
             Action::Reply { id, reply } => self.replies_due.push((id, reply)),
             Action::Watched { id, found } => self.watches_due.push((id, found)),

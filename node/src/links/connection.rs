@@ -30,7 +30,7 @@ use super::table::{Direction, RemoteEnd};
 use super::tls::{ByteStream, LinkStream};
 use super::topology::crosses_zones;
 use super::wire::{self, MessageKind, PAYLOAD_BYTES_MAX};
-use super::{INTRODUCTION_TIMEOUT, Introduction, LocalMember, Shared};
+use super::{INTRODUCTION_TIMEOUT, Introduction, LocalMember, Shared, until_next};
 use crate::core_runtime::run_on;
 use crate::inbox::{CoreInput, CoreSender};
 use crate::metrics::CrossZoneBytes;
@@ -261,7 +261,7 @@ fn until_silent<R: AsyncRead>(reader: R) -> TimeoutReader<R> {
 /// Sends queued messages.
 async fn transmit(outbox: &Outbox) -> Result<CloseReason, CloseReason> {
     loop {
-        match timeout(KEEP_ALIVE_INTERVAL, outbox.take()).await {
+        match timeout(until_next(KEEP_ALIVE_INTERVAL), outbox.take()).await {
             Err(_quiet) => outbox.send_keep_alive(),
             Ok(None) => return Err(CloseReason::Closed),
             Ok(Some(pending)) => outbox.write(pending).await?,

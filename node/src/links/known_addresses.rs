@@ -66,7 +66,7 @@ impl KnownAddresses {
                     (sent, sent_at) = (list, Instant::now());
                 }
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::time::sleep(super::until_next(CHECK_INTERVAL)).await;
         }
     }
 

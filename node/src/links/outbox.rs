@@ -40,6 +40,8 @@ struct Socket {
 #[derive(Debug, Default)]
 struct State {
     pending: Pending,
+    /// Messages that are sent with the next frame.
+    held: Vec<u8>,
     bytes: usize,
     /// The writer is sending, so no other write may interleave.
     writing: bool,
@@ -81,12 +83,24 @@ impl Outbox {
 
     /// Sends or queues a frame. Returns false if the queue is full or closed.
     pub fn push_frame(&self, frame: Frame) -> bool {
+        let mut held = Some(std::mem::take(&mut self.lock().held)).filter(|held| !held.is_empty());
         match frame.expected_bytes() {
             ..=DIRECT_WRITE_BYTES_MAX => {
-                wire::frame_messages(frame).into_iter().all(|message| self.push(message))
+                wire::frame_messages(frame).into_iter().all(|message| match held.take() {
+                    Some(held) => self.push([held, message].concat()),
+                    None => self.push(message),
+                })
             }
-            bytes => self.enqueue(QueuedMessage::Large(Box::new(frame)), bytes),
+            bytes => {
+                held.is_none_or(|held| self.push(held))
+                    && self.enqueue(QueuedMessage::Large(Box::new(frame)), bytes)
+            }
         }
+    }
+
+    /// Keeps a small frame until the next one, so that its receiver wakes only once. If that is dropped, so is this one.
+    pub fn hold_frame(&self, frame: Frame) {
+        self.lock().held.extend(wire::frame_messages(frame).concat());
     }
 
     /// Sends or queues a message. Returns false if the queue is full or closed.
@@ -308,5 +322,16 @@ pub(super) mod tests {
         pusher.join().unwrap();
         outbox.close();
         writer.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_held_frame_is_sent_once_with_the_next_one() {
+        let outbox = Outbox::new(1000);
+        let frame = |wall_ms| Frame::Clock { wall_ms };
+        let encoded = |wall_ms| wire::frame_messages(frame(wall_ms)).concat();
+        outbox.hold_frame(frame(1));
+        assert!(outbox.push_frame(frame(2)) && outbox.push_frame(frame(3)));
+        let expected = [[encoded(1), encoded(2)].concat(), encoded(3)].map(QueuedMessage::Encoded);
+        assert_eq!(outbox.take().await.unwrap().messages, expected);
     }
 }

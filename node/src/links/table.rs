@@ -141,7 +141,7 @@ impl LinkTable {
         }
     }
 
-    fn outbox(&self, to: NodeId) -> Option<Arc<Outbox>> {
+    pub fn outbox(&self, to: NodeId) -> Option<Arc<Outbox>> {
         let state = self.lock();
         let connections = state.connections.get(&to)?;
         let connection = connections.dialled.as_ref().or(connections.accepted.as_ref())?;

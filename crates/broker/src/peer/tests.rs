@@ -290,3 +290,23 @@ fn a_publish_is_not_acknowledged_without_a_majority() {
         (0..10).for_each(|_| cluster.tick());
     }
 }
+
+#[test]
+fn an_idle_peer_sends_all_heartbeats_with_its_pulses() {
+    let mut cluster = TestCluster::new(3);
+    // Leaderships that begin at even and at odd ticks.
+    let node = NodeId(1);
+    for shard in cluster.peer(NodeId(2)).kernel.replicas.slots_led().into_iter().take(2) {
+        let replica = cluster.peer(node).kernel.replicas.shards.replica(shard).unwrap();
+        cluster.peer(NodeId(2)).kernel.replicas.shards.transfer(shard, replica);
+        cluster.tick();
+    }
+    (0..2).for_each(|_| cluster.tick());
+    let mut sends = [100, 200].map(|later_ms| {
+        let now = Now { mono_ms: cluster.now.mono_ms + later_ms, ..cluster.now };
+        cluster.peer(node).handle_event(now, Event::Tick);
+        cluster.peer(node).take_actions().iter().any(|action| matches!(action, Action::Send { .. }))
+    });
+    sends.sort_unstable();
+    assert_eq!(sends, [false, true]);
+}
