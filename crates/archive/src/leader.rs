@@ -67,7 +67,7 @@ impl Rounds<'_> {
                 self.swept_ms.take_if(|_| is_requested);
                 self.round(&state, settings).await
             } else {
-                self.io().sleep(0).await;
+                self.io().next_turn().await;
                 continue;
             };
             if let Err(failure) = result {

@@ -145,7 +145,11 @@ impl TaskIo {
         Waiting { io: self, id }
     }
 
-    /// Even with 0 it returns to the caller, which can then execute the outputs.
+    /// Returns to the caller, which executes the outputs. Continues with its next input.
+    pub async fn next_turn(&self) {
+        self.sleep(0).await;
+    }
+
     pub async fn sleep(&self, ms: u64) {
         self.wait(Some(self.now().mono_ms + ms)).await;
     }

@@ -99,7 +99,7 @@ impl PeerUpload {
             {
                 return self.queue.borrow_mut().remove(urgent.unwrap_or(0));
             }
-            io.sleep(0).await;
+            io.next_turn().await;
         }
     }
 

@@ -151,7 +151,7 @@ pub enum Failpoint {
     CommitDuringPause,
     /// A transaction commits offsets that an append in flight has replaced.
     ReplacedOffsetsCommitted,
-    /// Raft goes on during the barrier of a checkpoint.
+    /// Raft continues during the barrier of a checkpoint.
     NoBarrier,
     /// A barrier counts as held although a leader has released itself.
     OwnReleaseNotReported,

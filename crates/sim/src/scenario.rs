@@ -28,7 +28,7 @@ use crate::report::RunReport;
 use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
-pub use archived::run_archived;
+pub use archived::{ArchiveDisaster, run_archived};
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;

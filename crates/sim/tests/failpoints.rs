@@ -20,13 +20,17 @@ fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
     known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
 
-/// With an archive, the seed chooses one of seven disasters. Some bugs hardly show in the others.
+/// Some bugs of the archive hardly show in other disasters.
 fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
     use Failpoint as F;
+    use hcube_sim::ArchiveDisaster as D;
+    let disaster = D::of_seed(seed);
     match bug.failpoint() {
-        Some(F::RestoredProducerKeepsId) => seed % 7 < 2,
-        Some(F::ExistingCheckpointAccepted | F::CheckpointsNotListed) => seed % 7 == 1,
-        Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => seed % 7 == 5,
+        Some(F::RestoredProducerKeepsId) => matches!(disaster, D::TotalLoss | D::OldClusterRuns),
+        Some(F::ExistingCheckpointAccepted | F::CheckpointsNotListed) => disaster == D::OldClusterRuns,
+        Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
+            disaster == D::DisturbedBarriers
+        }
         _ => true,
     }
 }

@@ -79,7 +79,7 @@ async fn write_replica<D: Disk>(
     let mut windows = read_extents(bucket, shard, &extents, WINDOWS);
     while let Some(window) = windows.try_next().await? {
         // The next requests start before the disk blocks.
-        bucket.io.sleep(0).await;
+        bucket.io.next_turn().await;
         for (entry @ (key, extent), rows) in window {
             let rows = rows.map_err(|damage| {
                 let damage = with_offsets(&damage, genesis, &entry);

@@ -48,7 +48,7 @@ pub(super) async fn run(bucket: &ArchiveBucket, SweepState { next, refusal }: &S
                 bucket.io.warn(format!("cannot check the objects of the archive: {problem}"));
             }
         }
-        bucket.io.sleep(0).await;
+        bucket.io.next_turn().await;
     }
 }
 

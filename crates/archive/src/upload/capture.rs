@@ -23,7 +23,7 @@ pub(super) struct ShardCapture {
     io: TaskIo,
     round: u64,
     pub shard: ShardId,
-    /// The partitions whose upload goes on in the next round.
+    /// The partitions whose upload continues in the next round.
     pub growing: BTreeSet<PartitionId>,
 }
 

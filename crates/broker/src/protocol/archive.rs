@@ -75,6 +75,6 @@ pub enum CaptureOrder {
     Read { id: u64, partition: PartitionId, offsets: Range<u64> },
     /// A partition is read.
     Done(PartitionId),
-    /// Ends the capture. The partitions whose upload goes on in the next round keep their tombstones.
+    /// Ends the capture. The partitions whose upload continues in the next round keep their tombstones.
     End { growing: BTreeSet<PartitionId> },
 }

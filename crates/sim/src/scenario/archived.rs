@@ -20,15 +20,41 @@ use crate::streams::{once_in, pick};
 /// The kinds of [`trouble`].
 const TROUBLES: u64 = 6;
 
+/// Each run has one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ArchiveDisaster {
+    TotalLoss,
+    OldClusterRuns,
+    CopiedDisks,
+    LostObject,
+    SlowUpload,
+    DisturbedBarriers,
+    LostSlot,
+}
+
+impl ArchiveDisaster {
+    pub fn of_seed(seed: u64) -> Self {
+        match seed % 7 {
+            0 => Self::TotalLoss,
+            1 => Self::OldClusterRuns,
+            2 => Self::CopiedDisks,
+            3 => Self::LostObject,
+            4 => Self::SlowUpload,
+            5 => Self::DisturbedBarriers,
+            _ => Self::LostSlot,
+        }
+    }
+}
+
 /// Runs a scenario with an archive.
 ///
 /// # Panics
 /// If an invariant is violated. The message contains its name.
 pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
     // These need a cluster of a certain shape.
-    match scenario.seed % 7 {
-        5 => disasters::disturb_barriers(scenario),
-        6 => disasters::lose_a_slot(scenario),
+    match ArchiveDisaster::of_seed(scenario.seed) {
+        ArchiveDisaster::DisturbedBarriers => disasters::disturb_barriers(scenario),
+        ArchiveDisaster::LostSlot => disasters::lose_a_slot(scenario),
         _ => {}
     }
     let mut run = ArchivedCluster::found(cluster(scenario, |config| {
@@ -44,12 +70,12 @@ pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
     }
     chaos(&mut run, scenario);
     heal(&mut run);
-    match scenario.seed % 7 {
-        0 => run = takeover::after_total_loss(run),
-        1 => run = takeover::beside_the_old_cluster(run),
-        2 => disasters::copy_all_disks(&mut run),
-        3 => disasters::lose_an_object(&mut run),
-        4 => disasters::upload_slowly(&mut run),
+    match ArchiveDisaster::of_seed(scenario.seed) {
+        ArchiveDisaster::TotalLoss => run = takeover::after_total_loss(run),
+        ArchiveDisaster::OldClusterRuns => run = takeover::beside_the_old_cluster(run),
+        ArchiveDisaster::CopiedDisks => disasters::copy_all_disks(&mut run),
+        ArchiveDisaster::LostObject => disasters::lose_an_object(&mut run),
+        ArchiveDisaster::SlowUpload => disasters::upload_slowly(&mut run),
         _ => {}
     }
     check_garbage(&mut run);

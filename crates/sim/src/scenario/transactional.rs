@@ -260,7 +260,7 @@ impl TransactionalRun {
         }
     }
 
-    /// Starts a process for each ID without one, and sometimes a second one. Its predecessor goes on as a zombie.
+    /// Starts a process for each ID without one, and sometimes a second one. Its predecessor continues as a zombie.
     fn restart_producers(&mut self) {
         for id in 0..IDS {
             let runs = |client: &LedgerClient| matches!(client, LedgerClient::Transactor(of, one) if *of == id && !one.is_fenced);

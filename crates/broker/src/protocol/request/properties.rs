@@ -139,7 +139,7 @@ impl Request {
             // A late retry could revert a newer change, for example unblock an identity again.
             Self::ChangeAccess(_) | Self::ChangeAccounts(_) => write("change-access"),
             Self::Archive(_) | Self::ChangeArchive(_) => write("archive"),
-            // A round goes on without a peer whose link breaks.
+            // A round continues without a peer whose link breaks.
             Self::ArchiveRound { node, .. } => {
                 RequestProperties { retry_safe: false, ..read("archive", ServedBy::Node(*node)) }
             }

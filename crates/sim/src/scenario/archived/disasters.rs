@@ -1,4 +1,4 @@
-//! Disasters after which the same cluster goes on with its archive.
+//! Disasters after which the same cluster continues with its archive.
 
 use hcube_archive::CHECKPOINTS;
 use hcube_broker::archive::ArchiveCommand;
@@ -16,7 +16,7 @@ use crate::scenario::single_topic::SLOTS;
 use crate::scenario::{Scenario, initial_meta, simulation};
 use crate::streams::pick;
 
-/// A copy of all disks runs beside the original. Only one of them goes on writing.
+/// A copy of all disks runs beside the original. Only one of them keeps writing.
 pub(super) fn copy_all_disks(run: &mut ArchivedCluster) {
     let mut sim = run.sim.beside((*run.meta()).clone());
     sim.invariants.is_suspended = true;
