@@ -1,4 +1,4 @@
-//! Prints figures as tables of `docs/benchmarks.md`.
+//! Prints figures as Markdown tables.
 
 use std::io::Write as _;
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
 //! `moves [GIB]`: measures publish latency while the hypercube changes. Loads eight peers with data (default: 1 GiB)
-//! and publishes at half the peak rate. Then a ninth peer joins, and leaders are stopped and killed. Prints the table of
-//! `docs/benchmarks.md` to stdout and the progress to stderr.
+//! and publishes at half the peak rate. Then a ninth peer joins, and leaders are stopped and killed. Prints a table
+//! to stdout and the progress to stderr.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
 //! `open-large [GIB] [TOPICS]`: measures how long a peer takes to start with much data (default: 10 GiB in 10,000
-//! topics). Prints a table for `docs/benchmarks.md` to stdout and the progress to stderr.
+//! topics). Prints a table to stdout and the progress to stderr.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

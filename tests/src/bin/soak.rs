@@ -1,7 +1,7 @@
 //! `soak [MINUTES]`: simulates a month of mixed traffic in minutes (default: 10). Publishes to topics with retention
 //! by age, by size and without limit. Creates and deletes 10,000 short-lived topics, stops one peer for a day three
 //! times, and fills the disk of another for a day. Prints everything that must stay bounded to stderr, day by day, and
-//! a table for `docs/benchmarks.md` to stdout.
+//! a table to stdout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
