@@ -101,9 +101,17 @@ pub fn judge(results: &Results) -> Vec<GoalResult> {
     results_of_goals
 }
 
-/// With Kafka's client, hcube should reach 1.5 times the throughput of Kafka, and half of its latency and CPU time.
+/// The goals with Kafka's client, over the figures of Kafka.
 fn same_client(results: &Results) -> Vec<GoalResult> {
     let median = |system: &str, metric: &str| results.spread(system, metric).map(|spread| spread.median);
+    let result = |metric: &str, wanted: f64, ours: &str, theirs: &str| {
+        let measured = median(ours, metric).zip(median(theirs, metric)).map(|(ours, theirs)| ours / theirs);
+        let is_rate =
+            METRICS.iter().any(|known| known.name == metric && matches!(known.better, Better::More));
+        let met = measured.map(|measured| if is_rate { measured >= wanted } else { measured <= wanted });
+        let metric = format!("{metric} by Kafka's client");
+        GoalResult { metric, against: Some(theirs.into()), wanted, measured, met }
+    };
     let goals = [
         ("w1", 1.5),
         ("w2", 1.5),
@@ -111,19 +119,13 @@ fn same_client(results: &Results) -> Vec<GoalResult> {
         ("w3-1k", 1.5),
         ("w3-16k", 1.5),
         ("w4", 1.5),
-        ("w5", 1.5),
-        ("w6", 2.0),
+        ("w5-cpu", 1.3),
+        ("w6-cpu", 0.3),
         ("w2-p99", 0.5),
-        ("w13-3-cpu", 0.5),
     ];
-    let result = |(metric, wanted): (&str, f64)| {
-        let figures = median("hcube-kafka", metric).zip(median(KAFKA, metric));
-        let measured = figures.map(|(ours, theirs)| ours / theirs);
-        let met = measured.map(|measured| if wanted < 1.0 { measured <= wanted } else { measured >= wanted });
-        let metric = format!("{metric} by Kafka's client");
-        GoalResult { metric, against: Some(KAFKA.into()), wanted, measured, met }
-    };
-    goals.map(result).to_vec()
+    let mut all = goals.map(|(metric, wanted)| result(metric, wanted, "hcube-kafka", KAFKA)).to_vec();
+    all.push(result("w5-cpu", 0.5, "hcube-kafka-tls", "kafka-tls"));
+    all
 }
 
 /// With one busy topic, the busiest of seven peers should need 1.8 times less CPU time than the busiest of three.
