@@ -26,6 +26,9 @@ use crate::{Action, Frame};
 const RESPONSE_MS: u64 = 250;
 /// Limit of the attempts that follow a redirect to another leader at once. Later ones wait for the next tick.
 const IMMEDIATE_REDIRECTS: u32 = 4;
+/// Peers without a replica pass on their hints, which may lead in a circle after moves. So one of this many attempts ignores a hint
+/// to such a peer. The others follow it, because the local placement may be old.
+const HINT_ATTEMPTS: u32 = 8;
 
 /// Which peer should serve a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,12 +133,14 @@ impl Router {
         if let Some(leader) = cx.replicas.shards.role(shard).and_then(|role| role.leader) {
             return Some(leader).filter(is_other);
         }
+        let placement = cx.env.meta.placement_of(shard)?;
         // The shard may have a leader even if the local replica has none: only the link between them may be broken.
         // Another peer may still take this one for the leader.
-        if let Some(hint) = self.leader_hints.get(&shard).copied().filter(is_other) {
+        if let Some(hint) = self.leader_hints.get(&shard).copied().filter(is_other)
+            && (!(tries + 1).is_multiple_of(HINT_ATTEMPTS) || placement.replica_on(hint).is_some())
+        {
             return Some(hint);
         }
-        let placement = cx.env.meta.placement_of(shard)?;
         let voters: Vec<NodeId> = placement.voters.iter().map(|voter| voter.node).filter(is_other).collect();
         let is_well = |node: &NodeId| !cx.env.vitals.is_ill(*node) && !cx.env.vitals.is_silent(*node);
         let mut candidates = [placement.leader].into_iter().chain(voters.iter().copied());
@@ -433,6 +438,23 @@ mod tests {
                 let destination = destination_at(cluster.peer(node), shard, &call);
                 assert_eq!(destination, Ok(expected), "{node}: {:?}", call.request);
             }
+        }
+    }
+
+    #[test]
+    fn a_request_leaves_a_circle_of_old_hints() {
+        let mut cluster = TestCluster::new(6);
+        let topic = cluster.create_topic("orders");
+        let (shard, _) = cluster.slot_of(&topic);
+        let outside =
+            cluster.peers.iter().filter(|(_, peer)| !peer.kernel.replicas.slots.contains_key(&shard));
+        let outside: Vec<NodeId> = outside.map(|(node, _)| *node).collect();
+        for (sequence, hints) in (0..).zip([[1, 2, 1], [1, 1, 1]]) {
+            for (node, hint) in outside.iter().zip(hints) {
+                cluster.peer(*node).parts.router.leader_hints.insert(shard, outside[hint]);
+            }
+            let reply = cluster.request(outside[0], publish(&topic, batch(1, sequence, 1)));
+            assert!(reply.result.is_ok(), "{hints:?}: {reply:?}");
         }
     }
 
