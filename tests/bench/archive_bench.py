@@ -163,7 +163,8 @@ def latency(options: argparse.Namespace) -> None:
         for case in sorted(["with", "without"], reverse=bool(number % 2)):
             os.sync()
             with store("/dev/shm") as archive, with_topic(options.peers, *(archive + options.schedule if case == "with" else [])) as cluster:
-                publish(cluster, options.rate, options.seconds / 12)
+                # The uploads reach their full size only after an interval.
+                publish(cluster, options.rate, options.interval)
                 seconds = [ack.latency for ack in publish(cluster, options.rate, options.seconds)]
                 uploaded = sum(objects().values()) / MIB
             p99[case] = percentile(seconds, 0.99)

@@ -12,6 +12,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
@@ -142,7 +143,16 @@ def is_removed(reader: Consumer, offset: int) -> bool:
     return message is not None and (message.offset() or 0) > offset
 
 
-def beside_publisher(server: Server, name: str, work: Callable[[], float | None], *, compares_later: bool = False) -> None:
+@dataclass
+class Delay:
+    """The publisher's p99 in milliseconds, without and during some work."""
+
+    work: str
+    usual: float
+    during: float
+
+
+def beside_publisher(server: Server, name: str, work: Callable[[], float | None], *, compares_later: bool = False) -> Delay:
     """Measures work on files that are not in the page cache. It may return when it has really begun."""
     server.drop_cache()
     with other_publisher(server.cluster) as samples:
@@ -155,8 +165,15 @@ def beside_publisher(server: Server, name: str, work: Callable[[], float | None]
     usual, during = ([latency for sent, latency in samples if start <= sent <= end] for start, end in [(calm, calm + BASELINE_SECONDS), (began, ended)])
     server.report(f"{name}: usually {summary(usual)}; meanwhile {summary(during)}")
     server.record(f"{name}, s", ended - began)
-    server.record(f"{name}: p99 of the publisher, ms", percentile(during, 0.99))
-    server.record(f"{name}: over its usual p99", percentile(during, 0.99) / percentile(usual, 0.99))
+    return Delay(name, percentile(usual, 0.99), percentile(during, 0.99))
+
+
+def record_delays(server: Server, delays: list[Delay]) -> None:
+    """Compares with the calmest time of the round. A stall of the machine in another one would hide the cost of the work."""
+    usual = min(delay.usual for delay in delays)
+    for delay in delays:
+        server.record(f"{delay.work}: p99 of the publisher, ms", delay.during)
+        server.record(f"{delay.work}: over its usual p99", delay.during / usual)
 
 
 def read_all(cluster: Cluster, messages: int) -> None:
@@ -248,15 +265,15 @@ def measure(cluster: Cluster, messages: int, keys: int, value_bytes: int) -> Non
     load(cluster, messages, keys, value_bytes)
     server = Server(cluster)
     server.wait_until_idle()
-    beside_publisher(server, "cold read", lambda: read_all(cluster, messages))
+    delays = [beside_publisher(server, "cold read", lambda: read_all(cluster, messages))]
     if cluster.name == "hcube":
-        beside_publisher(server, "check of all files", lambda: server.command("cluster", "scrub"))
+        delays.append(beside_publisher(server, "check of all files", lambda: server.command("cluster", "scrub")))
         # Otherwise the compaction could reuse memory that is left from loading. Kafka's heap has a fixed size.
         faults = Faults(cluster, 0)
         faults.restart(faults.peers()[0]["label"])
         server = Server(cluster)
     server.report(f"loaded, {server.disk_mib()} MiB on disk")
-    beside_publisher(server, "compaction", lambda: compact(server, probe=messages))
+    delays.append(beside_publisher(server, "compaction", lambda: compact(server, probe=messages)))
     server.wait_until_idle()
     left = [(message.key() or b"", message.offset() or 0) for message in cluster.messages(TOPIC)]
     offsets = {int(key): offset for key, offset in left[:-2]}
@@ -267,7 +284,8 @@ def measure(cluster: Cluster, messages: int, keys: int, value_bytes: int) -> Non
         read(server, offsets)
     if cluster.name == "hcube":
         # From its first moments on, each publish waits for both peers.
-        beside_publisher(server, "copy to a new peer", lambda: server.command("local", "add"), compares_later=True)
+        delays.append(beside_publisher(server, "copy to a new peer", lambda: server.command("local", "add"), compares_later=True))
+    record_delays(server, delays)
 
 
 def cell(values: list[float]) -> str:

@@ -13,6 +13,7 @@ pub mod machine;
 pub mod options;
 pub mod pages;
 pub mod payload;
+mod plot;
 pub mod report;
 pub mod run;
 pub mod scale;

@@ -8,33 +8,30 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::figures::Results;
+use crate::figures::{Results, Spread};
+use crate::plot;
 use crate::report::number;
 
 const BENCHMARKS: &str = "docs/benchmarks.md";
 const README: &str = "README.md";
+const PLOT: &str = "docs/pictures/benchmark.svg";
 const END: &str = "<!-- end -->";
 
-/// A table of figures.
 struct FigureTable {
     name: &'static str,
-    /// Title and key of each column.
+    /// Title and system of each column.
     columns: &'static [(&'static str, &'static str)],
-    /// Title and key of each row.
+    /// Title and metric of each row.
     rows: &'static [(&'static str, &'static str)],
-    /// The figure for the keys of a column and a row.
-    figure: fn(&Results, &str, &str) -> Option<f64>,
 }
 
-const TABLES: [FigureTable; 6] = [
+const TABLES: [FigureTable; 4] = [
     FigureTable {
         name: "comparison",
         columns: &[
             ("hcube", "hcube"),
-            ("hcube by plain HTTP", "hcube-http"),
             ("hcube by Kafka's client", "hcube-kafka"),
             ("NATS", "nats-default"),
-            ("NATS, synced", "nats-sync"),
             ("Kafka", "kafka-default"),
         ],
         rows: &[
@@ -51,36 +48,36 @@ const TABLES: [FigureTable; 6] = [
             ("50 subscribers receive each message, deliveries/s", "w6"),
             ("pause after `kill -9` of the leader, ms", "w7-gap"),
             ("start to the first acknowledgement, ms", "w8-start"),
+            ("CPU time of an idle server, % of a core", "w8-cpu"),
             ("memory of an idle server, MiB", "w8-idle"),
             ("memory of all servers after the batches, MiB", "w8-loaded"),
         ],
-        figure: median,
     },
     FigureTable {
-        name: "in memory",
-        columns: SAME_CLIENT,
-        rows: &[
-            ("batches of 256-byte messages, messages/s", "w3-256"),
-            ("CPU time of the servers for each, µs", "w3-256-cpu"),
-            ("batches of 1 KiB messages, MB/s", "w3-1k"),
-            ("batches of 16 KiB messages, MB/s", "w3-16k"),
-            ("one consumer reads a stored topic, messages/s", "w5"),
-            ("CPU time of the servers for each, µs", "w5-cpu"),
-            ("50 consumers receive each message, deliveries/s", "w6"),
-            ("CPU time of the servers for each, µs", "w6-cpu"),
+        name: "CPU time",
+        columns: &[
+            ("hcube", "hcube-kafka"),
+            ("Kafka", "kafka-default"),
+            ("hcube with TLS", "hcube-kafka-tls"),
+            ("Kafka with TLS", "kafka-tls"),
         ],
-        figure: median_in_memory,
+        rows: &[
+            ("published with 64 in flight", "w2-cpu"),
+            ("published in a batch", "w3-256-cpu"),
+            ("read by one consumer from a stored topic", "w5-cpu"),
+            ("delivered to one of 50 consumers", "w6-cpu"),
+        ],
     },
     FigureTable {
         name: "busy topic",
-        columns: SAME_CLIENT,
+        columns: &[("hcube", "hcube-kafka")],
         rows: &[
-            ("busiest of three servers, % of a core", "w13-3-1"),
-            ("busiest of seven servers, % of a core", "w13-7-1"),
+            ("busiest of three peers, % of a core", "w13-3-1"),
+            ("busiest of seven peers, % of a core", "w13-7-1"),
+            ("busiest of three over busiest of seven", "w13-relief"),
             ("CPU time of all three for each byte, ns", "w13-3-cpu"),
             ("CPU time of all seven for each byte, ns", "w13-7-cpu"),
         ],
-        figure: median,
     },
     FigureTable {
         name: "topics",
@@ -89,42 +86,8 @@ const TABLES: [FigureTable; 6] = [
             ("64 messages in flight to one of the topics", "w9-one"),
             ("256 messages in flight to all topics", "w9-all"),
         ],
-        figure: median,
-    },
-    FigureTable {
-        name: "work queues",
-        columns: &[("hcube", "hcube"), ("NATS", "nats-default")],
-        rows: &[
-            ("1 consumer, 1 message a pull, messages/s", "w10-1"),
-            ("8 consumers, 1 message a pull, messages/s", "w10-8"),
-            ("32 consumers, 1 message a pull, messages/s", "w10-32"),
-            ("1 consumer, 100 messages a pull, messages/s", "w10-1x100"),
-            ("8 consumers, 100 messages a pull, messages/s", "w10-8x100"),
-            ("32 consumers, 100 messages a pull, messages/s", "w10-32x100"),
-            ("1 consumer in order, 10,000 messages a pull, messages/s", "w10-ordered"),
-            ("delivery from an idle queue, p50 in ms", "w10-p50"),
-        ],
-        figure: median,
-    },
-    FigureTable {
-        name: "TLS",
-        columns: &[("rate with TLS / without", "hcube-tls")],
-        rows: &[
-            ("one message in flight", "w1"),
-            ("64 messages in flight", "w2"),
-            ("batches of 256-byte messages", "w3-256"),
-            ("batches of 1 KiB messages", "w3-1k"),
-            ("batches of 16 KiB messages", "w3-16k"),
-            ("one consumer reads a stored topic", "w5"),
-            ("50 subscribers receive each message", "w6"),
-        ],
-        figure: |results, system, metric| {
-            Some(median(results, system, metric)? / median(results, "hcube", metric)?)
-        },
     },
 ];
-
-const SAME_CLIENT: &[(&str, &str)] = &[("hcube", "hcube-kafka"), ("Kafka", "kafka-default")];
 
 /// Rows of the comparison in the README.
 const HEADLINES: [&str; 5] = [
@@ -137,23 +100,22 @@ const HEADLINES: [&str; 5] = [
 /// The columns that were measured with the same client.
 const HEADLINE_COLUMNS: [&str; 2] = ["hcube by Kafka's client", "Kafka"];
 
-fn median(results: &Results, system: &str, metric: &str) -> Option<f64> {
-    results.spread(system, metric).filter(|_| !results.in_memory).map(|spread| spread.median)
+fn with_range(spread: Spread) -> String {
+    let [median, min, max] = [spread.median, spread.min, spread.max].map(number);
+    if spread.rounds == 1 { median } else { format!("{median} ({min} to {max})") }
 }
 
-fn median_in_memory(results: &Results, system: &str, metric: &str) -> Option<f64> {
-    results.spread(system, metric).filter(|_| results.in_memory).map(|spread| spread.median)
-}
-
-/// Updates both pages below `root`, the directory of the repository.
+/// Updates both pages and the plot below `root`, the directory of the repository.
 pub fn update(root: &Path, results: &Results) -> Result<()> {
+    ensure!(!results.in_memory, "the pages show figures from disks; measure without --in-memory");
     let read = |page: &str| {
         let path = root.join(page);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     let benchmarks = benchmarks(&read(BENCHMARKS)?, results)?;
     let readme = readme(&read(README)?, &benchmarks)?;
-    for (page, text) in [(BENCHMARKS, benchmarks), (README, readme)] {
+    let plot = plot::svg(results).map(|svg| (PLOT, svg));
+    for (page, text) in [(BENCHMARKS, benchmarks), (README, readme)].into_iter().chain(plot) {
         std::fs::write(root.join(page), text).with_context(|| format!("cannot write {page}"))?;
     }
     Ok(())
@@ -204,7 +166,7 @@ impl FigureTable {
     fn rendered(&self, old: &str, results: &Results) -> String {
         let old: Vec<Vec<String>> = old.lines().map(cells).collect();
         let old_cell = |line: usize, at: usize| old.get(line).and_then(|cells| cells.get(at)).cloned();
-        let figure = |column, key| (self.figure)(results, column, key);
+        let figure = |column, key| results.spread(column, key);
         let has_row = |key| self.columns.iter().any(|(_, column)| figure(column, key).is_some());
         let has_column = |column| self.rows.iter().any(|(_, key)| figure(column, key).is_some());
         let is_measured = self.rows.iter().all(|(_, key)| has_row(key))
@@ -214,7 +176,7 @@ impl FigureTable {
         );
         for (line, (title, key)) in (2..).zip(self.rows) {
             let figures = (1..).zip(self.columns).map(|(at, (_, column))| {
-                let cell = if is_measured { figure(column, key).map(number) } else { old_cell(line, at) };
+                let cell = if is_measured { figure(column, key).map(with_range) } else { old_cell(line, at) };
                 cell.unwrap_or_default()
             });
             text += &row(&[(*title).to_owned()].into_iter().chain(figures).collect::<Vec<_>>());
@@ -235,7 +197,8 @@ fn headlines(comparison: &str) -> Result<String> {
         ensure!(figures.len() == titles.len(), "{title}: a row has {} cells", figures.len());
         let figure = |column: &str| {
             let at = titles.iter().position(|title| title == column);
-            at.map(|at| figures[at].clone()).unwrap_or_default()
+            let median = at.and_then(|at| figures[at].split(' ').next());
+            median.unwrap_or_default().to_owned()
         };
         text += &row(&[vec![title.to_owned()], HEADLINE_COLUMNS.map(figure).to_vec()].concat());
     }
@@ -263,18 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn figures_from_memory_and_from_disks_go_into_different_tables() {
-        let page = committed(BENCHMARKS);
-        for in_memory in [false, true] {
-            let mut results = Results { in_memory, ..Results::default() };
-            for (_, system) in SAME_CLIENT {
-                let rows = TABLES.iter().flat_map(|table| table.rows);
-                rows.for_each(|(_, metric)| results.add(system, metric, 1.0));
-            }
-            let updated = benchmarks(&page, &results).unwrap();
-            let has_changed = |name| between(&updated, name).unwrap().1 != between(&page, name).unwrap().1;
-            assert_eq!((has_changed("in memory"), has_changed("busy topic")), (in_memory, !in_memory));
-        }
+    fn figures_from_memory_reach_no_page() {
+        let results = Results { in_memory: true, ..Results::default() };
+        assert!(update(Path::new("nowhere"), &results).unwrap_err().to_string().contains("--in-memory"));
+    }
+
+    #[test]
+    fn several_rounds_have_a_range() {
+        assert_eq!(with_range(Spread::of(&[3000.0, 1000.0, 9000.0]).unwrap()), "3,000 (1,000 to 9,000)");
     }
 
     #[test]
@@ -283,7 +242,6 @@ mod tests {
             name: "t",
             columns: &[("a", "a"), ("b", "b")],
             rows: &[("one", "w1"), ("two", "w2")],
-            figure: median,
         };
         let old = "| | a | b |\n|---|---|---|\n| one | 1 | 2 |\n| two | 3 | |\n";
         let rendered = |measured: &[(&str, &str)]| {

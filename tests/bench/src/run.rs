@@ -154,7 +154,6 @@ async fn round<L: Launcher>(launcher: &L, plan: &RunPlan, results: &mut Results)
 async fn busy_round<L: Launcher>(launcher: &L, plan: &RunPlan, figures: &mut Vec<Figure>) -> Result<()> {
     let place = folder(&plan.dir)?;
     let mut system = launcher.launch(place.path(), PEERS).await?;
-    warm_up::run(launcher, &system).await.context("before the workload")?;
     busy_topic::run(&mut system, &plan.scale, figures).await
 }
 

@@ -83,8 +83,8 @@ impl WorkloadScale {
         read_back: 1_000_000,
         live: 50_000,
         live_paced_s: 10.0,
-        busy_topics: 5,
-        busy_s: 8.0,
+        busy_topics: 3,
+        busy_s: 4.0,
     };
 
     /// For a run of a few minutes.

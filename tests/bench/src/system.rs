@@ -20,6 +20,8 @@ pub enum Mode {
     Shared,
     /// Large batches, if the client supports them.
     Batched,
+    /// Batches at a low rate, for which the client collects messages for 100 ms.
+    Steady,
     /// Like `Prompt`, with idempotent retries until the message is acknowledged.
     Idempotent,
 }
@@ -118,10 +120,9 @@ pub trait System: Send + Sync + 'static {
         async { bail!("these clients use one partition only") }
     }
 
-    /// Adds servers up to this number, and waits until they have their share of the data. Returns false if the system does not
-    /// move data by itself.
-    fn grow(&mut self, _servers: u16) -> impl Future<Output = Result<bool>> + Send {
-        async { Ok(false) }
+    /// Adds servers up to this number, and waits until they have their share of the data.
+    fn grow(&mut self, _servers: u16) -> impl Future<Output = Result<()>> + Send {
+        async { bail!("this system does not move data by itself") }
     }
 
     /// Index of the server that leads a topic.

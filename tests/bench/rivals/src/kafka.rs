@@ -131,15 +131,11 @@ impl Launcher for Kafka {
         if self.has_tls && workload != Workload::W5 {
             return Some("TLS is compared for reads only");
         }
-        if workload == Workload::W9 {
+        if matches!(workload, Workload::W9 | Workload::W13) {
             return Some("it compares hcube with itself");
         }
         (workload == Workload::W10)
             .then_some("work queues need share groups, which librdkafka does not support")
-    }
-
-    fn has_partitioned_topics(&self) -> bool {
-        true
     }
 
     async fn launch(&self, dir: &Path, peers: u16) -> Result<Running> {
@@ -308,10 +304,6 @@ impl System for Running {
 
     async fn reader(&self, topic: &str, start: StartAt) -> Result<KafkaReader> {
         self.clients.reader(topic, start).await
-    }
-
-    async fn partitioned_topic(&self, topic: &str, partitions: u16) -> Result<(KafkaPublisher, KafkaReader)> {
-        self.clients.partitioned_topic(topic, partitions).await
     }
 
     async fn leader(&self, topic: &str) -> Result<usize> {

@@ -74,6 +74,9 @@ impl KafkaClients {
             Mode::Batched => {
                 config.set("linger.ms", "5").set("batch.size", "1000000").set("batch.num.messages", "100000");
             }
+            Mode::Steady => {
+                config.set("linger.ms", "100");
+            }
             Mode::Prompt => {
                 config.set("linger.ms", "0");
             }
@@ -107,7 +110,7 @@ impl KafkaClients {
             other => bail!("cannot create topic {topic}: {other:?}"),
         }
         let reader = self.reader_of(topic, count.into(), StartAt::Latest).await?;
-        let mut publisher = self.publisher(&[topic.to_owned()], Mode::Batched).await?;
+        let mut publisher = self.publisher(&[topic.to_owned()], Mode::Steady).await?;
         publisher.partitions = (0..count.into()).map(|partition| (topic.to_owned(), partition)).collect();
         Ok((publisher, reader))
     }

@@ -148,8 +148,8 @@ impl<C: HcubeClients> System for HcubeSystem<C> {
         self.clients.partitioned_topic(&self.hypercube, topic, partitions).await
     }
 
-    async fn grow(&mut self, servers: u16) -> Result<bool> {
-        self.hypercube.grow(servers).await.map(|()| true)
+    async fn grow(&mut self, servers: u16) -> Result<()> {
+        self.hypercube.grow(servers).await
     }
 
     async fn leader(&self, topic: &str) -> Result<usize> {

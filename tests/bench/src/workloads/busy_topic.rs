@@ -18,7 +18,8 @@ use crate::system::{PublishClient as _, ReadClient as _, System};
 
 const PARTITIONS: u16 = 14;
 const MESSAGE_BYTES: usize = 1024;
-const BYTES_PER_S: f64 = 15e6;
+/// Leaves one of two cores free. On full cores, servers save CPU time because their batches grow.
+const BYTES_PER_S: f64 = 10e6;
 /// The publisher sends the messages that are due at this interval.
 const INTERVAL: Duration = Duration::from_millis(2);
 /// Time limit for the consumer after the last acknowledgement.
@@ -28,16 +29,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const OF_THREE: [&str; 3] = ["w13-3-1", "w13-3-2", "w13-3-3"];
 const OF_SEVEN: [&str; 7] = ["w13-7-1", "w13-7-2", "w13-7-3", "w13-7-4", "w13-7-5", "w13-7-6", "w13-7-7"];
 
-/// Measures three servers, and seven if the system can grow. After an error, `figures` keeps the earlier results.
+/// Measures three servers, then seven. After an error, `figures` keeps the earlier results.
 pub async fn run<S: System>(system: &mut S, scale: &WorkloadScale, figures: &mut Vec<Figure>) -> Result<()> {
     let topics: Vec<String> = (0..scale.busy_topics).map(|number| format!("w13-{number}")).collect();
-    // Compiles the code of this load in a JVM.
-    measure(system, "w13-warm", scale).await?;
     let three = measure_each(system, &topics, scale).await?;
     figures.extend(summary(&three, &OF_THREE, "w13-3-cpu"));
-    if !system.grow(7).await.context("cannot add servers")? {
-        return Ok(());
-    }
+    system.grow(7).await.context("cannot add servers")?;
     let seven = measure_each(system, &topics, scale).await?;
     figures.extend(summary(&seven, &OF_SEVEN, "w13-7-cpu"));
     figures.push(("w13-relief", median(three.iter().zip(&seven).map(|(three, seven)| three[0] / seven[0]))));
@@ -150,7 +147,7 @@ mod tests {
     fn figures_are_medians_of_the_topics_and_are_in_the_report() {
         let topics = [vec![0.75, 0.5, 0.25], vec![0.5, 0.25, 0.0], vec![1.0, 1.0, 1.0]];
         let figures = summary(&topics, &OF_THREE, "w13-3-cpu");
-        assert_eq!(figures, [("w13-3-1", 75.0), ("w13-3-2", 50.0), ("w13-3-3", 25.0), ("w13-3-cpu", 100.0)]);
+        assert_eq!(figures, [("w13-3-1", 75.0), ("w13-3-2", 50.0), ("w13-3-3", 25.0), ("w13-3-cpu", 150.0)]);
         assert!(
             OF_THREE.iter().chain(&OF_SEVEN).all(|name| METRICS.iter().any(|metric| metric.name == *name))
         );
