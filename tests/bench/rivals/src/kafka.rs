@@ -131,7 +131,7 @@ impl Launcher for Kafka {
         if self.has_tls && workload != Workload::W5 {
             return Some("TLS is compared for reads only");
         }
-        if matches!(workload, Workload::W9 | Workload::W13) {
+        if workload == Workload::W9 {
             return Some("it compares hcube with itself");
         }
         (workload == Workload::W10)
