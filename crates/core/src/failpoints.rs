@@ -187,11 +187,19 @@ pub enum Failpoint {
     RestoreBelowFloor,
     /// A leader drops the tombstones that a long upload still needs.
     HorizonNotHeld,
+    /// Background work reads and writes its whole buffer at once.
+    PiecesNotCut,
+    /// The pauses of background work stay the same after a slow sync.
+    SlowSyncsIgnored,
+    /// Background work has no minimum rate.
+    PausesUnbounded,
+    /// Background work goes on pausing beside an idle log.
+    IdleLogIgnored,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 90] = [
+    pub const ALL: [Self; 94] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -282,6 +290,10 @@ impl Failpoint {
         Self::NewerObjectsSwept,
         Self::RestoreBelowFloor,
         Self::HorizonNotHeld,
+        Self::PiecesNotCut,
+        Self::SlowSyncsIgnored,
+        Self::PausesUnbounded,
+        Self::IdleLogIgnored,
     ];
 }
 

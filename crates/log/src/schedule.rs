@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use hcube_core::failpoints::{Failpoint, is_enabled};
+
 use crate::disk::DiskPiece;
 
 const PIECE_BYTES_MIN: u64 = 256 << 10;
@@ -63,7 +65,7 @@ impl DiskSchedule {
         self.log_idle_at = now + IDLE_AFTER;
         if self.running_pieces == 0 && began >= self.disturbed_until {
             self.usual_sync = (15 * self.usual_sync + took) / 16;
-        } else {
+        } else if !is_enabled(Failpoint::SlowSyncsIgnored) {
             let delay = took.saturating_sub(2 * self.usual_sync + DELAY_TOLERATED);
             self.penalty_until =
                 (self.penalty_until.max(now) + PENALTY_FACTOR * delay).min(now + PENALTY_MAX);
@@ -73,7 +75,11 @@ impl DiskSchedule {
     /// `None` while the log is idle.
     pub fn piece_bytes(&self, now: Duration) -> Option<usize> {
         let bytes = PIECE_BYTES_MIN.max(self.log_rate / PIECES_PER_S);
-        usize::try_from(bytes).ok().filter(|_| self.sync_began.is_some() || now < self.log_idle_at)
+        usize::try_from(bytes).ok().filter(|_| self.is_log_busy(now) && !is_enabled(Failpoint::PiecesNotCut))
+    }
+
+    fn is_log_busy(&self, now: Duration) -> bool {
+        self.sync_began.is_some() || now < self.log_idle_at || is_enabled(Failpoint::IdleLogIgnored)
     }
 
     pub fn piece_began(&mut self) {
@@ -90,7 +96,7 @@ impl DiskSchedule {
     ) -> Duration {
         self.running_pieces -= 1;
         self.disturbed_until = now + AFTEREFFECT;
-        if self.piece_bytes(now).is_none() {
+        if !self.is_log_busy(now) {
             return Duration::ZERO;
         }
         let penalty = PENALTY_PAUSE * self.penalty_until.saturating_sub(now).div_duration_f64(PENALTY_MAX);
@@ -103,6 +109,7 @@ impl DiskSchedule {
         let longest = Duration::from_secs_f64(bytes as f64 / rate as f64).saturating_sub(took);
         match (share, piece) {
             (DiskShare::Steady, DiskPiece::Write(_)) => longest,
+            _ if is_enabled(Failpoint::PausesUnbounded) => self.paused_until - now,
             _ => longest.min(self.paused_until - now),
         }
     }
@@ -113,48 +120,16 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
-    const READ: DiskPiece = DiskPiece::Read(256 << 10);
     const WRITE: DiskPiece = DiskPiece::Write(256 << 10);
 
-    /// Runs a job for a minute, with a sync after every four pieces of 1 ms. The disk has a quota of pieces for each 100 ms, like a
-    /// volume in a cloud. Returns the pieces in a second, and the percentage of the time in which syncs wait for the quota.
-    fn simulate(quota: u32, log_rate: u64, piece: DiskPiece, share: Option<DiskShare>) -> (u32, u128) {
-        let mut schedule = DiskSchedule { log_rate, ..DiskSchedule::default() };
-        let [mut now, mut stalled, mut refill] = [Duration::ZERO; 3];
-        let (mut pieces, mut used) = (0, 0);
-        while now < 60_000 * MS {
-            if now >= refill {
-                (refill, used) = (now + 100 * MS, 0);
-            }
+    #[test]
+    fn a_flush_writes_at_the_minimum_rate_plus_twice_that_of_the_log() {
+        for (log_rate, pieces_per_s) in [(0, 16), (98 << 20, 800)] {
+            let mut schedule = DiskSchedule { log_rate, ..DiskSchedule::default() };
+            schedule.sync_began(Duration::ZERO);
             schedule.piece_began();
-            if pieces % 4 == 0 {
-                schedule.sync_began(now);
-                if used >= quota {
-                    stalled += refill - now;
-                    now = refill;
-                }
-                schedule.sync_ended(now + MS);
-            }
-            (now, pieces, used) = (now + MS, pieces + 1, used + 1);
-            let pause = schedule.piece_ended(now, piece, MS, share.unwrap_or(DiskShare::Spare));
-            now += share.map_or(Duration::ZERO, |_| pause);
-        }
-        (pieces / 60, stalled.as_millis() / 600)
-    }
-
-    #[test]
-    fn a_job_takes_what_the_disk_has_to_spare() {
-        assert_eq!(simulate(1000, 0, READ, Some(DiskShare::Spare)), (1000, 0));
-        let (pieces, stalled) = simulate(40, 0, READ, Some(DiskShare::Spare));
-        assert!(pieces > 350 && stalled == 0, "{pieces} pieces, {stalled} %");
-        assert!(simulate(40, 0, READ, None).1 > 50, "without the pauses");
-    }
-
-    #[test]
-    fn a_job_always_outpaces_the_log() {
-        assert_eq!(simulate(1000, 0, WRITE, Some(DiskShare::Steady)).0, 16);
-        for share in [DiskShare::Spare, DiskShare::Steady] {
-            assert_eq!(simulate(1000, 98 << 20, WRITE, Some(share)).0, 800);
+            let pause = schedule.piece_ended(MS, WRITE, MS, DiskShare::Steady);
+            assert_eq!(pieces_per_s * (MS + pause), 1000 * MS);
         }
     }
 

@@ -112,6 +112,15 @@ impl InjectedBug {
         self.failpoint() == Some(Failpoint::EarlierLoadIgnored)
     }
 
+    /// Whether the bug only shows when background work shares the disk with the log.
+    pub fn needs_background_work(self) -> bool {
+        use Failpoint as F;
+        matches!(
+            self.failpoint(),
+            Some(F::PiecesNotCut | F::SlowSyncsIgnored | F::PausesUnbounded | F::IdleLogIgnored)
+        )
+    }
+
     /// Whether the bug only shows with an archive.
     pub fn needs_archive(self) -> bool {
         use Failpoint as F;

@@ -2,6 +2,7 @@
 
 pub(crate) mod durable;
 mod join;
+pub(crate) mod shared_disk;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,6 +23,7 @@ use hcube_log::{HardState, Log, LogPosition, Op, OpenError, Recovery, WriteError
 use hcube_storage::Storage;
 
 pub(crate) use durable::AcknowledgedBatch;
+use shared_disk::SharedDisk;
 
 /// The process of a peer that is a member.
 pub(crate) struct Process {
@@ -127,6 +129,8 @@ pub(crate) struct Machine {
     pub clock_speed: u64,
     /// Maximum latency of the disk in microseconds.
     pub disk_latency_us: u64,
+    /// Without one, the disk runs any number of operations at the same time.
+    pub shared_disk: Option<SharedDisk>,
     /// The disk is considered permanently lost.
     pub lost: bool,
     /// The disk was wiped.
@@ -160,6 +164,7 @@ impl Machine {
             clock_offset_ms,
             clock_speed,
             disk_latency_us: 2_000,
+            shared_disk: None,
             lost: false,
             wiped: false,
             corrupted: false,

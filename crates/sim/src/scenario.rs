@@ -2,10 +2,12 @@
 
 mod absence;
 mod archived;
+mod background;
 mod compacted;
 mod damaged;
 mod ill_peer;
 mod single_topic;
+mod timed_publisher;
 mod transactional;
 
 use bytes::Bytes;
@@ -29,6 +31,7 @@ use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
 pub use archived::{ArchiveDisaster, run_archived};
+pub use background::run_with_background_work;
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;

@@ -52,6 +52,8 @@ pub(crate) enum ScheduledEvent {
     CheckFullDisk,
     /// A read, flush or similar job is executed.
     Storage(Job),
+    /// The background thread with this number begins a piece, or has completed one.
+    Background(usize),
     Event(Event),
     /// The coordinator handles its inputs.
     Coordinate,
@@ -112,6 +114,8 @@ pub(crate) struct Simulation {
     pub replies: BTreeMap<RequestId, Reply>,
     /// Whether pinned segments count as well used. With the small batches of a simulation, they hardly ever are.
     pub keeps_pinned_segments: bool,
+    /// Whether peers are sometimes busy, and execute their actions only after further events.
+    pub defers_actions: bool,
     /// The machine whose writes do not complete.
     pub hung_disk: Option<usize>,
     /// Whether all copies of some records were damaged on purpose.
@@ -152,6 +156,7 @@ impl Simulation {
             ever_linked: BTreeSet::new(),
             replies: BTreeMap::new(),
             keeps_pinned_segments: false,
+            defers_actions: true,
             hung_disk: None,
             expects_loss: false,
             store: StoreLink::default(),
@@ -399,6 +404,7 @@ impl Simulation {
             ScheduledEvent::CompleteWrites => self.complete_writes(at),
             ScheduledEvent::CheckFullDisk => self.check_full_disk(at),
             ScheduledEvent::Storage(job) => self.run_job(at, job),
+            ScheduledEvent::Background(thread) => self.run_background_thread(at, thread),
             ScheduledEvent::Event(event) => self.handle_event(at, event),
             ScheduledEvent::Archive(event) => self.archive_event(at, event),
             ScheduledEvent::Coordinate => self.run_coordinator(at),

@@ -61,6 +61,8 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
             hcube_sim::run_damaged(&scenario)
         } else if scenario_of.needs_archive() {
             hcube_sim::run_archived(&scenario).trace
+        } else if scenario_of.needs_background_work() {
+            hcube_sim::run_with_background_work(&scenario)
         } else if scenario_of.needs_load() {
             hcube_sim::run_balanced(&scenario)
         } else if scenario_of.needs_compaction() {

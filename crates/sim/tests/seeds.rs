@@ -230,6 +230,12 @@ fn ill_peers_are_taken_out_of_the_way() {
 }
 
 #[test]
+fn background_work_neither_delays_publishes_nor_starves() {
+    let delays_us = run_all(seeds().div_ceil(20), hcube_sim::run_with_background_work);
+    println!("background work: {} seeds", delays_us.len());
+}
+
+#[test]
 fn replicas_that_are_all_damaged_repair_each_other() {
     let repairs = run_all(seeds().div_ceil(4), hcube_sim::run_damaged);
     assert_all_happened("damage", repairs.len(), &[("repaired disks", repairs.iter().sum())]);

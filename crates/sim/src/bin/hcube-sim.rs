@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hcube_sim::{
-    Scenario, run, run_archived, run_compacted, run_damaged, run_transactional, run_with_ill_peer,
+    Scenario, run, run_archived, run_compacted, run_damaged, run_transactional, run_with_background_work,
+    run_with_ill_peer,
 };
 
 /// Command line arguments.
@@ -38,6 +39,7 @@ fn main() -> std::io::Result<()> {
             run_with_ill_peer(&scenario),
             run_damaged(&scenario),
             run_archived(&scenario),
+            run_with_background_work(&scenario),
         );
         return writeln!(std::io::stdout(), "{reports:#?}");
     }

@@ -17,7 +17,7 @@ impl Simulation {
         process.peer.handle_event(now, event);
         self.invariants.history.iter_mut().for_each(|history| history.on_proposals(&process.peer));
         // A busy peer handles several events before its actions are executed, at the latest with the next tick.
-        if !tick && once_in(&mut self.streams.machines, 4) {
+        if !tick && self.defers_actions && once_in(&mut self.streams.machines, 4) {
             return;
         }
         let Some(process) = self.machines[at].process_mut() else { return };

@@ -10,6 +10,7 @@ use super::{ScheduledEvent, Simulation};
 use crate::counters::EventCounters;
 use crate::injected_bug::InjectedBug;
 use crate::invariants::check;
+use crate::machine::shared_disk::BackgroundWork;
 
 /// Interval for checking a full disk again, in microseconds.
 const FULL_DISK_US: u64 = 200_000;
@@ -48,8 +49,11 @@ impl Simulation {
             }
         }
         let nothing = process.writing.is_empty();
+        let is_sync = process.sync;
         let slowest = self.machines[at].disk_latency_us;
         let takes = if nothing { FULL_DISK_US } else { 100 + self.streams.disk.below(slowest) };
+        let shared = self.machines[at].shared_disk.as_mut().filter(|_| is_sync);
+        let takes = shared.map_or(takes, |disk| disk.begin_sync(self.time_us, takes));
         self.schedule(at, takes, ScheduledEvent::CompleteWrites);
         if self.has_bug(InjectedBug::AcknowledgeBeforeSync) {
             self.report_written(at, true);
@@ -65,6 +69,9 @@ impl Simulation {
                     self.invariants.on_sync(destroyed);
                 }
                 Err(error) => return self.disk_failed(at, &error.into()),
+            }
+            if let Some(disk) = &mut self.machines[at].shared_disk {
+                disk.end_sync(self.time_us);
             }
         }
         self.report_written(at, false);
@@ -157,6 +164,18 @@ impl Simulation {
             self.counters.underused_segments += 1;
             self.handle_event(at, Event::UnderusedSegment(file));
         }
+    }
+
+    /// Starts a thread that works on the shared disk of a machine until the run ends.
+    pub fn start_background_thread(&mut self, at: usize, work: BackgroundWork) {
+        let thread = self.machines[at].shared_disk.as_mut().expect("the disk is shared").add_thread(work);
+        self.schedule(at, 0, ScheduledEvent::Background(thread));
+    }
+
+    pub(super) fn run_background_thread(&mut self, at: usize, thread: usize) {
+        let disk = self.machines[at].shared_disk.as_mut().expect("the disk is shared");
+        let wait_us = disk.advance_thread(self.time_us, thread);
+        self.schedule(at, wait_us, ScheduledEvent::Background(thread));
     }
 
     /// Reports failed reads, and notices when an injured disk is whole again.
