@@ -24,8 +24,8 @@ use crate::entry::kind_of;
 use crate::storage::{Located, LogFetch, Store};
 use crate::wire::Envelope;
 use crate::{
-    Committed, CommittedEntry, ELECTION_TICKS, EntryKind, Follower, Outgoing, ProposeError, Proposed,
-    ReadIndex, Ready, Role,
+    Committed, CommittedEntry, ELECTION_TICKS, EntryKind, Follower, HEARTBEAT_TICKS, Outgoing, ProposeError,
+    Proposed, ReadIndex, Ready, Role,
 };
 use coalesce::coalesce;
 use commits::Commits;
@@ -34,6 +34,9 @@ use start::{MESSAGE_BYTES, raw_node};
 pub(crate) use force::Forced;
 pub(crate) use start::ReplicaStart;
 pub use trust::Trust;
+
+/// A follower is active for this long after a response. One heartbeat may be lost.
+const ACTIVE_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64 + 1;
 
 /// A `raft::Ready` whose write is in progress, and the messages that have to wait for it.
 struct PendingWrite {
@@ -76,6 +79,8 @@ pub(crate) struct Shard {
     /// Term and role for which the election timeout was drawn.
     timeout_drawn_for: Option<(u64, StateRole)>,
     snapshot_since: BTreeMap<u64, u64>,
+    /// The active followers, with the tick of their last response. `raft` forgets its own list at each check of the quorum.
+    responded_at: BTreeMap<ReplicaId, u64>,
     fetching: BTreeMap<u64, LogFetch>,
     commits: Commits,
     ticks: u64,
@@ -98,6 +103,7 @@ impl Shard {
             reported: None,
             timeout_drawn_for: None,
             snapshot_since: BTreeMap::new(),
+            responded_at: BTreeMap::new(),
             fetching: BTreeMap::new(),
             commits: Commits::default(),
             ticks: 0,
@@ -112,6 +118,7 @@ impl Shard {
     pub fn tick(&mut self, snapshot_ticks: u64, is_overloaded: bool) -> bool {
         let before = self.raw.raft.soft_state();
         self.ticks += 1;
+        self.responded_at.retain(|_, tick| self.ticks <= *tick + ACTIVE_TICKS);
         self.commits.write_soon();
         if self.leads() || self.can_campaign() {
             if is_overloaded {
@@ -150,6 +157,12 @@ impl Shard {
         }
         if envelope.message.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {
             return;
+        }
+        let Message { msg_type, term, .. } = envelope.message;
+        let is_response =
+            matches!(msg_type, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
+        if is_response && term == self.raw.raft.term {
+            self.responded_at.insert(envelope.from, self.ticks);
         }
         // `raft` ignores outdated snapshots. Errors are caused by stale messages.
         let _stale = self.raw.step(envelope.message);
@@ -200,7 +213,7 @@ impl Shard {
             replica: ReplicaId(*id),
             voter: self.confs.latest().is_voter(ReplicaId(*id)),
             matched: progress.matched,
-            active: *id == self.replica.0 || progress.recent_active,
+            active: *id == self.replica.0 || self.responded_at.contains_key(&ReplicaId(*id)),
         };
         let mut all: Vec<_> = self.raw.raft.prs().iter().map(of).collect();
         all.sort_unstable_by_key(|follower| follower.replica);

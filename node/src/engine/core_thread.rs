@@ -187,9 +187,7 @@ impl Core {
         let now = Instant::now();
         self.was_idle = self.was_idle || self.inputs.is_empty();
         if now >= self.next_tick {
-            // Before the tick, in which Raft may forget which followers are active.
             self.status_is_stale |= now >= self.status_updated + IDLE_STATUS_TICKS * self.tick;
-            self.publish_status(now);
             if !std::mem::take(&mut self.was_idle) {
                 self.handle_event(Event::Busy);
             }

@@ -12,7 +12,7 @@ use hcube_core::ids::ReplicaId;
 const STALE_TICKS: u64 = 2 * ELECTION_TICKS as u64;
 /// A leader recommends followers that are at most this many ticks behind.
 const RECOMMENDED_TICKS: u64 = STALE_TICKS / 2;
-/// They must also have been active within this many ticks. Raft calls a follower active for up to one election timeout.
+/// They must also have been active within this many ticks.
 const INACTIVE_TICKS: u64 = STALE_TICKS / 4;
 
 /// Measures how long a replica needs to reach a commit index. Under load it never has the newest one.

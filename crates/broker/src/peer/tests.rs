@@ -310,3 +310,28 @@ fn an_idle_peer_sends_all_heartbeats_with_its_pulses() {
     sends.sort_unstable();
     assert_eq!(sends, [false, true]);
 }
+
+#[test]
+fn an_idle_follower_is_in_sync_until_it_falls_silent() {
+    let mut cluster = TestCluster::new(3);
+    let topic = cluster.create_topic("orders");
+    let (shard, leader) = cluster.slot_of(&topic);
+    let follower = cluster.follower(shard);
+    let lagging = |cluster: &mut TestCluster| {
+        let kernel = &cluster.peer(leader).kernel;
+        let replicas = kernel.replicas.replica_states(&kernel.env, shard).into_iter();
+        replicas.filter(|replica| !replica.in_sync).map(|replica| replica.node).collect::<Vec<_>>()
+    };
+    for tick in 0..3 * hcube_consensus::ELECTION_TICKS {
+        cluster.now.mono_ms += 100;
+        let now = cluster.now;
+        cluster.peer(leader).handle_event(now, Event::Tick);
+        assert_eq!(lagging(&mut cluster), [], "before the responses to tick {tick}");
+        for node in (1..=3).map(NodeId).filter(|node| *node != leader) {
+            cluster.event(node, Event::Tick);
+        }
+    }
+    cluster.isolated.insert(follower);
+    (0..hcube_consensus::ELECTION_TICKS).for_each(|_| cluster.tick());
+    assert_eq!(lagging(&mut cluster), [follower]);
+}
