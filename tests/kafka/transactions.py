@@ -140,7 +140,16 @@ class FivePeers(unittest.TestCase):
                     self.fail(f"{client} ended with status {process.returncode}: {self.log(client)[-3000:]}")
             return holds()
 
-        eventually(what, holds_with_all_clients)
+        try:
+            eventually(what, holds_with_all_clients)
+        except TimeoutError as error:
+            raise TimeoutError(self.progress()) from error
+
+    def progress(self) -> str:
+        """Shows whether the inputs, a transaction, a group or the reader is stuck."""
+        endpoint = self.faults.peers()[0]["endpoint"]
+        lists = [self.faults.command(endpoint, kind, "list", "-o", "json") for kind in ["transaction", "group"]]
+        return f"{self.producer.flush(0)} of {self.inputs} inputs are not acknowledged\ntransactions: {lists[0]}\ngroups: {lists[1]}"
 
     def read(self, topic: str) -> Reader:
         reader = Reader(self.cube, topic)
