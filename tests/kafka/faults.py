@@ -6,6 +6,7 @@ import random
 import signal
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -18,6 +19,15 @@ DOWN_SECONDS = 2
 PEERS_MIN = 3
 # A round has these in a random order. The second `scale` undoes the first.
 ROUND = ["pause", "pause", "pause", "kill", "kill", "restart all", "scale", "scale"]
+
+
+@contextmanager
+def paused(pid: int) -> Iterator[None]:
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
 
 
 class Faults:
@@ -46,11 +56,8 @@ class Faults:
         return not slots["under_replicated"] and not slots["without_majority"]
 
     def pause(self, pid: int) -> None:
-        os.kill(pid, signal.SIGSTOP)
-        try:
+        with paused(pid):
             time.sleep(PAUSE_SECONDS)
-        finally:
-            os.kill(pid, signal.SIGCONT)
 
     def restart(self, label: str, *options: str) -> None:
         self.local("stop", label, *options)

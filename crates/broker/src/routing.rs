@@ -45,6 +45,8 @@ pub(crate) struct Router {
     routes: TreeRoutes,
     /// Until this time, new requests may be much older than they seem.
     backlog_until_ms: u64,
+    /// The same after a shorter pause, which only matters to transactions.
+    transaction_backlog_until_ms: u64,
 }
 
 impl Router {
@@ -92,7 +94,7 @@ impl Router {
         if cx.env.meta.placement_of(shard).is_none() {
             return Err(Error::UnknownTopic.into());
         }
-        self.check_coordinator_call(cx, shard, call)?;
+        self.check_late_call(cx, shard, call)?;
         let route = call.request.properties().route;
         match route {
             ServedBy::Node(node) => {

@@ -193,13 +193,15 @@ pub enum Failpoint {
     SlowSyncsIgnored,
     /// Background work has no minimum rate.
     PausesUnbounded,
-    /// Background work goes on pausing beside an idle log.
+    /// Background work keeps pausing beside an idle log.
     IdleLogIgnored,
+    /// A batch counts as stored, although its sequence belongs to an earlier transaction.
+    ReusedSequenceAccepted,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 94] = [
+    pub const ALL: [Self; 95] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -294,6 +296,7 @@ impl Failpoint {
         Self::SlowSyncsIgnored,
         Self::PausesUnbounded,
         Self::IdleLogIgnored,
+        Self::ReusedSequenceAccepted,
     ];
 }
 

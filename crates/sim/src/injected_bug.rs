@@ -75,6 +75,7 @@ impl InjectedBug {
                     | F::EndingNotResumed
                     | F::EndIgnoresSerial
                     | F::GrantSurvivesEnd
+                    | F::ReusedSequenceAccepted
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten
                     | F::CommitDuringPause

@@ -44,11 +44,16 @@ pub struct JoinedTransaction {
     pub producer: ProducerEpoch,
     /// The producer of its batches. [`ProducerId::NONE`] if they are held.
     pub writer: ProducerId,
+    /// The offset of its first batch. `None` if they are held.
+    pub first_offset: Option<u64>,
 }
 
 impl JoinedTransaction {
-    fn new(head: &TransactionHead, writer: ProducerId) -> Self {
-        Self { serial: head.serial, producer: head.producer, writer }
+    /// `first_batch` has its producer and its offset.
+    fn new(head: &TransactionHead, first_batch: Option<(ProducerId, u64)>) -> Self {
+        let (writer, first_offset) = first_batch.unzip();
+        let writer = writer.unwrap_or(ProducerId::NONE);
+        Self { serial: head.serial, producer: head.producer, writer, first_offset }
     }
 }
 
@@ -147,7 +152,7 @@ impl Proposals {
         let open = slot.partition(partition)?.open_transactions().iter().find(|open| open.head.id == *id)?;
         Some(JoinedTransaction::new(
             &open.head,
-            open.records.map_or(ProducerId::NONE, |records| records.producer),
+            open.records.map(|records| (records.producer, records.first)),
         ))
     }
 
@@ -242,7 +247,7 @@ impl Proposals {
                 }
                 match mark.as_deref() {
                     Some(TransactionMark::Begin(head)) => {
-                        let open = JoinedTransaction::new(head, batch.producer().id);
+                        let open = JoinedTransaction::new(head, Some((batch.producer().id, *base_offset)));
                         self.change_transaction(index, *partition, &head.id, Some(open));
                     }
                     Some(TransactionMark::End { id, .. }) => {
@@ -267,7 +272,7 @@ impl Proposals {
                     index,
                     *partition,
                     &head.id,
-                    Some(JoinedTransaction::new(head, ProducerId::NONE)),
+                    Some(JoinedTransaction::new(head, None)),
                 );
             }
             (SlotCommand::Transaction(TransactionCommand::Discard { partition, id }), _) => {

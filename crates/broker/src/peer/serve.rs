@@ -265,14 +265,9 @@ impl Components {
     ) -> Result<Option<LeaderStep>, Blocked> {
         let call = &cx.calls[id];
         let append = |topic, partition, batch| {
-            self.leaders[&shard].participation.enlist(
-                cx,
-                shard,
-                call,
-                self.leaders[&shard]
-                    .publishes
-                    .ordered_publish_step(cx, shard, call, topic, partition, batch)?,
-            )
+            let leader = &self.leaders[&shard];
+            let step = leader.publishes.ordered_publish_step(cx, shard, call, topic, partition, batch);
+            leader.participation.enlist(cx, shard, call, step)
         };
         let step = match &call.request {
             Request::Publish { topic, partition, batch } => append(topic, *partition, batch)?,

@@ -3,6 +3,8 @@
 //! The first batch of a transaction needs a *grant*: the coordinator has said that the transaction is open and has this participant. So
 //! its outcome will come. The outcome revokes the grant, also one that is still on its way, so no late batch begins it again.
 
+mod reused_sequences;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
@@ -10,6 +12,7 @@ use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::limits::BATCH_RECORDS_MAX;
 use hcube_core::record::Batch;
 
+use self::reused_sequences::has_used_sequence;
 use super::{CALL_TIMEOUT_MS, check_share};
 use crate::command::{PartitionId, SlotCommand};
 use crate::held;
@@ -331,8 +334,15 @@ impl Participation {
         cx: &Context<'_>,
         shard: ShardId,
         call: &Call,
-        mut step: LeaderStep,
+        step: Result<LeaderStep, Blocked>,
     ) -> Result<Option<LeaderStep>, Blocked> {
+        if let Request::PublishInTransaction(publish) = &call.request
+            && !publish.transaction.joins
+            && has_used_sequence(&step)
+        {
+            return self.used_sequence_step(cx, shard, call, publish, step.ok());
+        }
+        let mut step = step?;
         if let LeaderStep::Publish { command, batch, .. } = &mut step
             && let SlotCommand::Publish { partition, mark, .. } = command
         {

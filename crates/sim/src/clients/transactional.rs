@@ -67,6 +67,8 @@ enum ProducerStep {
     Write(u16, Vec<Record>),
     /// A write whose response is not awaited.
     GiveUp(u16, Vec<Record>),
+    /// A write that is stored, but whose sequence is used again. librdkafka does that after it has missed the response.
+    Forget(u16, Vec<Record>),
     Sleep {
         until_us: u64,
     },
@@ -87,6 +89,8 @@ pub(crate) struct SimTransactor {
     /// Whether all earlier starts were acknowledged when its own was sent.
     was_alone: bool,
     sequences: BTreeMap<u16, u64>,
+    /// The partitions in which the next sequence was already used.
+    forgotten: BTreeSet<u16>,
     transaction: usize,
     steps: VecDeque<ProducerStep>,
     attempts: u32,
@@ -102,6 +106,7 @@ impl SimTransactor {
             start: (0, 0),
             was_alone: false,
             sequences: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
             transaction: 0,
             steps: [ProducerStep::Init].into(),
             attempts: 0,
@@ -121,6 +126,10 @@ impl SimTransactor {
                 let end =
                     if self.is_modern { ProducerStep::End { commits: false } } else { ProducerStep::Init };
                 return self.steps.extend([ProducerStep::GiveUp(partition, records), end]);
+            }
+            if !self.is_modern && partition != HELD_PARTITION && once_in(context.rng, 15) {
+                let end = ProducerStep::End { commits: false };
+                return self.steps.extend([ProducerStep::Forget(partition, records), end]);
             }
             self.steps.push_back(ProducerStep::Write(partition, records));
             if once_in(context.rng, 25) {
@@ -159,7 +168,10 @@ impl SimTransactor {
                     participants: vec![Participant { partition: (context.topic.id, partition), slot }],
                 }
             }
-            (ProducerStep::Write(partition, records), Some(producer)) => {
+            (
+                ProducerStep::Write(partition, records) | ProducerStep::Forget(partition, records),
+                Some(producer),
+            ) => {
                 return Some((self.write(context, producer, partition, &records), true));
             }
             (ProducerStep::GiveUp(partition, records), Some(producer)) => {
@@ -227,6 +239,7 @@ impl SimTransactor {
     fn set_producer(&mut self, producer: ProducerEpoch) {
         if self.producer.replace(producer) != Some(producer) {
             self.sequences.clear();
+            self.forgotten.clear();
         }
     }
 
@@ -273,6 +286,9 @@ impl SimTransactor {
                     .records
                     .extend((base_offset..).zip(records).map(|(offset, record)| (partition, offset, record)));
             }
+            (ProducerStep::Forget(partition, _), Answer::Published { .. }, _) => {
+                self.forgotten.insert(partition);
+            }
             (
                 ProducerStep::End { commits },
                 Answer::Transaction(TransactionAnswer::Producer(next)),
@@ -290,11 +306,16 @@ impl SimTransactor {
     }
 
     fn handle_refusal(&mut self, context: &mut LedgerContext<'_>, step: &ProducerStep, error: &Error) {
-        let is_expected = matches!(
-            error,
-            Error::Fenced { .. }
-                | Error::Transaction(TransactionError::Fenced | TransactionError::InvalidState)
-        );
+        let is_expected = match (step, error) {
+            (
+                ProducerStep::Write(partition, _) | ProducerStep::Forget(partition, _),
+                Error::UnknownProducer,
+            ) => self.forgotten.contains(partition),
+            (_, Error::Transaction(error)) => {
+                matches!(error, TransactionError::Fenced | TransactionError::InvalidState)
+            }
+            (_, error) => matches!(error, Error::Fenced { .. }),
+        };
         check!("responses are correct", is_expected, "{step:?} of {self:?} failed: {error}");
         let is_alone = self.was_alone && context.starts.sent == self.start.0;
         match step {

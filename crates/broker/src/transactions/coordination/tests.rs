@@ -22,16 +22,15 @@ fn transact(cluster: &mut TestCluster, change: TransactionChange) -> Result<Answ
     cluster.request(NodeId(1), Request::Transact { id: id(), change }).result
 }
 
-fn write(cluster: &mut TestCluster, topic: &TopicRef, sequence: u64, joins: bool) -> Result<Answer, Error> {
+fn in_transaction(topic: &TopicRef, batch: Batch, joins: bool) -> Request {
     let transaction = TransactionRef { id: id(), producer: PRODUCER, joins };
-    let publish = TransactionalPublish {
-        topic: topic.clone(),
-        partition: 0,
-        batch: batch(0, sequence, 1),
-        transaction,
-        is_held: false,
-    };
-    cluster.request(NodeId(1), Request::PublishInTransaction(Box::new(publish))).result
+    let publish =
+        TransactionalPublish { topic: topic.clone(), partition: 0, batch, transaction, is_held: false };
+    Request::PublishInTransaction(Box::new(publish))
+}
+
+fn write(cluster: &mut TestCluster, topic: &TopicRef, sequence: u64, joins: bool) -> Result<Answer, Error> {
+    cluster.request(NodeId(1), in_transaction(topic, batch(0, sequence, 1), joins)).result
 }
 
 /// A cluster whose only partition has an open transaction with one record.
@@ -96,6 +95,43 @@ fn a_participant_aborts_a_transaction_that_its_coordinator_has_lost() {
         .serial;
     transact(&mut cluster, TransactionChange::Complete { serial }).unwrap();
     cluster.wait_until(|cluster| ends(cluster, &topic) == (0, 2));
+}
+
+const ABORT: TransactionChange =
+    TransactionChange::Decide { producer: PRODUCER, commits: false, fresh: None };
+
+#[test]
+fn a_sequence_of_an_aborted_transaction_does_not_count_for_the_next() {
+    let (mut cluster, topic) = with_open_transaction();
+    let (shard, leader) = cluster.slot_of(&topic);
+    let repeated = in_transaction(&topic, batch(0, 0, 1), false);
+    assert_eq!(leader_step(cluster.peer(leader), shard, call(repeated)), Ok(LeaderStep::Confirm));
+    let is_duplicate = |result| matches!(result, Ok(Answer::Published { duplicate: true, .. }));
+    assert!(is_duplicate(write(&mut cluster, &topic, 0, false)));
+
+    transact(&mut cluster, ABORT).unwrap();
+    assert_eq!(write(&mut cluster, &topic, 0, false), Err(TransactionError::InvalidState.into()));
+    let participants = vec![Participant { partition: (topic.id, 0), slot: shard.slot().unwrap() }];
+    transact(&mut cluster, TransactionChange::Join { producer: PRODUCER, participants }).unwrap();
+    for records in [1, 2] {
+        let reused = in_transaction(&topic, batch(0, 0, records), false);
+        assert_eq!(cluster.request(NodeId(1), reused).result, Err(Error::UnknownProducer));
+    }
+
+    write(&mut cluster, &topic, 1, false).unwrap();
+    assert_eq!(write(&mut cluster, &topic, 0, false), Err(Error::UnknownProducer));
+    assert!(is_duplicate(write(&mut cluster, &topic, 1, false)));
+}
+
+#[test]
+fn a_peer_that_resumes_refuses_what_could_reach_the_next_transaction() {
+    let (mut cluster, topic) = with_open_transaction();
+    cluster.now.mono_ms += 1_100;
+    assert_eq!(write(&mut cluster, &topic, 1, false), Err(Error::Overloaded));
+    assert_eq!(transact(&mut cluster, ABORT), Err(Error::Overloaded));
+    write(&mut cluster, &topic, 1, true).unwrap();
+    (0..5).for_each(|_| cluster.tick());
+    write(&mut cluster, &topic, 2, false).unwrap();
 }
 
 /// A replaced leader lacks the transactions that its successor has begun.

@@ -1,0 +1,64 @@
+//! Tells a repeated batch from a new one with a used sequence, in transactions without KIP-890.
+//!
+//! An abort makes librdkafka drop the batches that it would have sent again. It gives their sequences to the next transaction,
+//! although they may be stored. So a batch is only a duplicate of one in the same transaction.
+
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ShardId;
+
+use super::{Joining, Participation};
+use crate::kernel::calls::call::{Blocked, Call};
+use crate::kernel::context::Context;
+use crate::kernel::step::LeaderStep;
+use crate::request::{Answer, Error, TransactionalPublish};
+
+/// Whether the check of a batch has found that its sequence was used before.
+pub(super) fn has_used_sequence(step: &Result<LeaderStep, Blocked>) -> bool {
+    match step {
+        Ok(step) => {
+            original_offset(step).is_some() && !failpoints::is_enabled(Failpoint::ReusedSequenceAccepted)
+        }
+        Err(blocked) => *blocked == Blocked::Fail(Error::SequenceTooOld),
+    }
+}
+
+/// Where the batch is that this step takes for the same one.
+fn original_offset(step: &LeaderStep) -> Option<u64> {
+    let (LeaderStep::Answer(answer) | LeaderStep::AwaitEntry { answer, .. }) = step else { return None };
+    let Answer::Published { base_offset, .. } = answer else { return None };
+    Some(*base_offset)
+}
+
+impl Participation {
+    /// Decides about a batch with a used sequence. `duplicate` would acknowledge it. `None` if it needs a grant first.
+    pub(super) fn used_sequence_step(
+        &self,
+        cx: &Context<'_>,
+        shard: ShardId,
+        call: &Call,
+        publish: &TransactionalPublish,
+        duplicate: Option<LeaderStep>,
+    ) -> Result<Option<LeaderStep>, Blocked> {
+        // A later leader may have ended the transaction that is open here.
+        if !call.confirmed {
+            return Ok(Some(LeaderStep::Confirm));
+        }
+        let TransactionalPublish { topic, batch, transaction, .. } = publish;
+        let partition = (topic.id, publish.partition);
+        let first_offset = match self.joining(cx, shard, partition, transaction, batch.producer().id)? {
+            // A fenced producer must learn that from the coordinator.
+            Joining::Unknown => return Ok(None),
+            Joining::Begins(_) => None,
+            Joining::Member(_) => {
+                let replica = &cx.replicas.slots[&shard];
+                let open = replica.leadership.proposals.joined(&replica.slot, partition, &transaction.id);
+                open.and_then(|open| open.first_offset)
+            }
+        };
+        match (duplicate.as_ref().and_then(original_offset), first_offset) {
+            (Some(original), Some(first)) if first <= original => Ok(duplicate),
+            // After this error, the producer aborts and takes a new epoch.
+            _ => Err(Error::UnknownProducer.into()),
+        }
+    }
+}

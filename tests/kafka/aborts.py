@@ -1,0 +1,80 @@
+"""librdkafka aborts a transaction whose batches a paused peer has not answered. It gives their sequences to the next transaction."""
+
+import time
+import unittest
+
+from clusters import eventually, hcube
+from confluent_kafka import KafkaException, Producer
+from faults import Faults, paused
+
+TIMEOUT_SECONDS = 60
+# librdkafka gives up a request after one to two seconds. The abort comes before it would send the batch again.
+GIVE_UP_SECONDS = 3
+SETTINGS = {"request.timeout.ms": 1000, "socket.timeout.ms": 1000, "retry.backoff.ms": 6000, "retry.backoff.max.ms": 6000, "log_level": 0}
+
+
+class Aborts(unittest.TestCase):
+    def begin(self, batch_size: int) -> None:
+        self.cube = self.enterContext(hcube(3))
+        self.cube.create("t", 1)
+        self.faults = Faults(self.cube, seed=0)
+        eventually("all replicas are there", self.faults.is_healthy)
+        settings = {"transactional.id": "a", "batch.num.messages": batch_size, **SETTINGS}
+        self.producer = Producer({"bootstrap.servers": self.cube.servers, **settings})
+        self.addCleanup(delattr, self, "producer")
+        self.producer.init_transactions(TIMEOUT_SECONDS)
+        self.producer.begin_transaction()
+        self.write(["aborted"])
+        self.assertEqual(self.producer.flush(TIMEOUT_SECONDS), 0)
+        pids = {peer["vertex"]: peer["pid"] for peer in self.faults.peers()}
+        self.leader = pids.pop(self.producer.list_topics("t", TIMEOUT_SECONDS).topics["t"].partitions[0].leader)
+        self.followers = list(pids.values())
+
+    def write(self, values: list[str]) -> None:
+        for value in values:
+            self.producer.produce("t", value)
+
+    def begin_again(self, values: list[str]) -> None:
+        self.producer.abort_transaction(TIMEOUT_SECONDS)
+        self.producer.begin_transaction()
+        self.write(values)
+
+    def assert_commits(self, values: list[str]) -> None:
+        """The open transaction has these values. It may have to be repeated once."""
+        try:
+            self.producer.commit_transaction(TIMEOUT_SECONDS)
+        except KafkaException as exception:
+            self.assertTrue(exception.args[0].txn_requires_abort(), exception)
+            self.begin_again(values)
+            self.producer.commit_transaction(TIMEOUT_SECONDS)
+        self.assertEqual([message.value() for message in self.cube.messages("t")], [value.encode() for value in values])
+
+    def abort_a_stored_batch(self, next_values: list[str]) -> None:
+        self.begin(batch_size=2)
+        with paused(self.followers[0]), paused(self.followers[1]):
+            self.write(["stored 1", "stored 2"])
+            time.sleep(GIVE_UP_SECONDS)
+        eventually("the peers are back", self.faults.is_healthy)
+        self.begin_again(next_values)
+        self.assert_commits(next_values)
+
+    def test_a_batch_of_the_same_size_is_not_lost(self) -> None:
+        self.abort_a_stored_batch(["next 1", "next 2"])
+
+    def test_a_batch_of_another_size_does_not_end_the_producer(self) -> None:
+        self.abort_a_stored_batch(["next"])
+
+    def test_a_former_leader_adds_nothing_to_the_next_transaction(self) -> None:
+        self.begin(batch_size=1)
+        with paused(self.leader):
+            self.write(["late 1", "late 2", "late 3"])
+            time.sleep(GIVE_UP_SECONDS)
+            self.begin_again(["next"])
+            self.assertEqual(self.producer.flush(TIMEOUT_SECONDS), 0)
+        eventually("the peer is back", self.faults.is_healthy)
+        time.sleep(1)
+        self.assert_commits(["next"])
+
+
+if __name__ == "__main__":
+    unittest.main(verbosity=2)
