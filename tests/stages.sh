@@ -179,7 +179,7 @@ stage_minikube() {
 stage_kafka() {
     local part
     tests/kafka/suites
-    for part in responses acls users tools compaction aborts transactions order; do
+    for part in responses acls users tools compaction pauses transactions order; do
         tests/kafka/run "$part"
     done
 }

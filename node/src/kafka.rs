@@ -15,6 +15,7 @@ mod error;
 mod fetch;
 mod frame;
 mod groups;
+mod librdkafka;
 mod log_dirs;
 mod login;
 mod names;

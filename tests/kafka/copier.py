@@ -42,10 +42,7 @@ class Copier:
         common = {"bootstrap.servers": servers, **dict(line.split("=", 1) for line in lines)}
         self.target = target
         self.batch: list[Message] = []
-        # With one address, a lost connection makes librdkafka 2.16 bootstrap again. `send_offsets_to_transaction` then hangs, also
-        # with a single broker of Kafka.
-        recovery = {"metadata.recovery.strategy": "rebootstrap" if "," in servers else "none"}
-        self.producer = Producer({**common, "transactional.id": name, "batch.num.messages": 2, **recovery})
+        self.producer = Producer({**common, "transactional.id": name, "batch.num.messages": 2})
         repeat(self.producer.init_transactions)
         self.partitions = len(self.producer.list_topics(target, TIMEOUT_SECONDS).topics[target].partitions)
         settings = {"enable.auto.commit": False, "auto.offset.reset": "earliest", "session.timeout.ms": 10000, "fetch.wait.max.ms": 50}

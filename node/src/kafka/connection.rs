@@ -23,6 +23,7 @@ use super::decoded_size;
 use super::error::Unanswered;
 use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
+use super::librdkafka;
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
 use super::redirect::ClientRedirects;
@@ -123,6 +124,7 @@ impl KafkaConnection {
         // The sizes of the requests without a response.
         let mut sizes = VecDeque::new();
         let mut is_reading = true;
+        let mut may_hang = false;
         while is_reading || next.is_some() || !replies.is_empty() {
             let has_room = sizes.len() < IN_FLIGHT_MAX && sizes.iter().sum::<usize>() < IN_FLIGHT_BYTES_MAX;
             let reads = is_reading && next.is_none() && has_room;
@@ -153,6 +155,7 @@ impl KafkaConnection {
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
                     Some((frame, memory)) => {
                         sizes.push_back(frame.len());
+                        may_hang = librdkafka::may_hang_after(&frame, &self.client.state);
                         next = Some(Box::pin(self.begin(frame, memory, shared)));
                     }
                     None => {
@@ -160,6 +163,7 @@ impl KafkaConnection {
                         is_reading = false;
                     }
                 },
+                () = librdkafka::hangs(), if may_hang && sizes.is_empty() => is_reading = false,
             }
         }
         writer.shutdown().await

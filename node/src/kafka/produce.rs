@@ -24,6 +24,7 @@ use kacrab_protocol::generated::{
 use parking_lot::{Mutex, MutexGuard};
 
 use super::error::{self, KafkaError};
+use super::librdkafka::is_librdkafka;
 use super::names::{TopicKey, existing_partition};
 use super::redirect::ClientRedirects;
 use super::request::{KafkaContext, KafkaRequest};
@@ -178,7 +179,7 @@ impl ProducerConnection {
             let is_gap = ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber;
             if is_gap
                 && (batches.awaits_previous(&partition, batch)
-                    || (connection.is_librdkafka() && batches.grant_retry(&partition, batch)))
+                    || (is_librdkafka(&connection.state) && batches.grant_retry(&partition, batch)))
             {
                 response = refuse_successor(index);
             }
@@ -233,14 +234,6 @@ impl ProducerConnection {
                 }
             }
         })
-    }
-
-    /// Confluent's bindings replace the name of the library with their own.
-    fn is_librdkafka(&self) -> bool {
-        self.state
-            .software
-            .get()
-            .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
     }
 
     fn open_batches(&self) -> MutexGuard<'_, OpenBatches<(Name, i32)>> {

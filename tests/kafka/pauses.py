@@ -1,10 +1,12 @@
-"""librdkafka aborts a transaction whose batches a paused peer has not answered. It gives their sequences to the next transaction."""
+"""Transactions of librdkafka neither lose messages nor hang when a paused peer has their requests."""
 
+import threading
 import time
 import unittest
+from contextlib import closing
 
 from clusters import eventually, hcube
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from faults import Faults, paused
 
 TIMEOUT_SECONDS = 60
@@ -14,6 +16,8 @@ SETTINGS = {"request.timeout.ms": 1000, "socket.timeout.ms": 1000, "retry.backof
 
 
 class Aborts(unittest.TestCase):
+    """An abort drops the batches without a response, and the next transaction gets their sequences."""
+
     def begin(self, batch_size: int) -> None:
         self.cube = self.enterContext(hcube(3))
         self.cube.create("t", 1)
@@ -74,6 +78,38 @@ class Aborts(unittest.TestCase):
         eventually("the peer is back", self.faults.is_healthy)
         time.sleep(1)
         self.assert_commits(["next"])
+
+
+class Offsets(unittest.TestCase):
+    def test_a_producer_finds_the_next_coordinator_of_its_group(self) -> None:
+        cube = self.enterContext(hcube(3))
+        cube.create("t", 1)
+        faults = Faults(cube, seed=0)
+        eventually("all replicas are there", faults.is_healthy)
+        settings = {"bootstrap.servers": cube.servers, "log_level": 0}
+        group = self.enterContext(closing(Consumer({**settings, "group.id": "g"})))
+        producer = Producer({**settings, "transactional.id": "a", "socket.timeout.ms": 2000})
+        producer.init_transactions(TIMEOUT_SECONDS)
+
+        def commit(offset: int) -> None:
+            producer.begin_transaction()
+            producer.send_offsets_to_transaction([TopicPartition("t", 0, offset)], group.consumer_group_metadata(), TIMEOUT_SECONDS)
+            producer.commit_transaction(TIMEOUT_SECONDS)
+
+        commit(1)
+        admin = cube.admin()
+        coordinator = admin.describe_consumer_groups(["g"])["g"].result().coordinator.id
+        with paused(next(peer["pid"] for peer in faults.peers() if peer["vertex"] == coordinator)):
+            eventually("the producer forgets the peer", lambda: coordinator not in producer.list_topics("t", TIMEOUT_SECONDS).brokers)
+        eventually("the peer is back", faults.is_healthy)
+        # Each new connection would wake the producer.
+        time.sleep(5)
+        # A hanging producer ignores its timeout.
+        second = threading.Thread(target=commit, args=[2], daemon=True)
+        second.start()
+        second.join(TIMEOUT_SECONDS)
+        self.assertFalse(second.is_alive(), "the producer hangs")
+        self.assertEqual(group.committed([TopicPartition("t", 0)], TIMEOUT_SECONDS)[0].offset, 2)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,31 @@
+//! What librdkafka needs, and other clients do not.
+
+use std::time::Duration;
+
+use kacrab_protocol::generated::ApiKey;
+
+use crate::service::access::connection::ConnectionState;
+
+/// A producer that does not hang usually ends its transaction within this time after adding offsets.
+const HANG_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Confluent's bindings replace the name of the library with their own.
+pub(super) fn is_librdkafka(connection: &ConnectionState) -> bool {
+    connection
+        .software
+        .get()
+        .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
+}
+
+/// Whether the client may hang after this request, until one of its connections closes.
+///
+/// A producer remembers the coordinator of its group. If that peer was missing from the metadata once, the producer waits without a
+/// timeout for a connection that it has given up. It only looks for the coordinator again when another connection changes.
+pub(super) fn may_hang_after(request: &[u8], connection: &ConnectionState) -> bool {
+    request.starts_with(&(ApiKey::AddOffsetsToTxn as i16).to_be_bytes()) && is_librdkafka(connection)
+}
+
+/// Ends when a silent client is likely to hang. One that is only slow connects again, and keeps its transaction.
+pub(super) async fn hangs() {
+    tokio::time::sleep(HANG_TIMEOUT).await;
+}
