@@ -155,7 +155,7 @@ impl KafkaConnection {
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
                     Some((frame, memory)) => {
                         sizes.push_back(frame.len());
-                        may_hang = librdkafka::may_hang_after(&frame, &self.client.state);
+                        may_hang = librdkafka::may_hang_after(&frame, &self.client.state, may_hang);
                         next = Some(Box::pin(self.begin(frame, memory, shared)));
                     }
                     None => {

@@ -17,15 +17,39 @@ pub(super) fn is_librdkafka(connection: &ConnectionState) -> bool {
         .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
-/// Whether the client may hang after this request, until one of its connections closes.
+/// Whether the client may hang after this request, until one of its connections closes. `before` is the result for the previous one.
 ///
 /// A producer remembers the coordinator of its group. If that peer was missing from the metadata once, the producer waits without a
 /// timeout for a connection that it has given up. It only looks for the coordinator again when another connection changes.
-pub(super) fn may_hang_after(request: &[u8], connection: &ConnectionState) -> bool {
-    request.starts_with(&(ApiKey::AddOffsetsToTxn as i16).to_be_bytes()) && is_librdkafka(connection)
+pub(super) fn may_hang_after(request: &[u8], connection: &ConnectionState, before: bool) -> bool {
+    let is = |key: ApiKey| request.starts_with(&(key as i16).to_be_bytes());
+    if is(ApiKey::AddOffsetsToTxn) { is_librdkafka(connection) } else { before && !is(ApiKey::EndTxn) }
 }
 
 /// Ends when a silent client is likely to hang. One that is only slow connects again, and keeps its transaction.
 pub(super) async fn hangs() {
     tokio::time::sleep(HANG_TIMEOUT).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_librdkafka_may_hang_between_its_offsets_and_the_end() {
+        let keys =
+            [ApiKey::AddPartitionsToTxn, ApiKey::AddOffsetsToTxn, ApiKey::AddPartitionsToTxn, ApiKey::EndTxn];
+        for (software, expected) in
+            [("confluent-kafka-python/2.16", [false, true, true, false]), ("kgo/1.22", [false; 4])]
+        {
+            let connection = ConnectionState::default();
+            connection.software.set(software.as_bytes());
+            let mut may_hang = false;
+            let found = keys.map(|key| {
+                may_hang = may_hang_after(&(key as i16).to_be_bytes(), &connection, may_hang);
+                may_hang
+            });
+            assert_eq!(found, expected, "{software}");
+        }
+    }
 }
