@@ -10,6 +10,7 @@ mod cluster;
 mod connection;
 mod decoded_size;
 mod dispatch;
+mod early_commits;
 mod entries;
 mod error;
 mod fetch;

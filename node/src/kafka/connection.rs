@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::decoded_size;
+use super::early_commits::EarlyCommits;
 use super::error::Unanswered;
 use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
@@ -87,6 +88,7 @@ struct Shared<'c> {
     /// Requests for a group hold this while they are served.
     turns: Arc<tokio::sync::Mutex<()>>,
     presence: Arc<ClientPresence>,
+    early_commits: EarlyCommits,
 }
 
 impl KafkaConnection {
@@ -117,6 +119,7 @@ impl KafkaConnection {
             consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),
+            early_commits: EarlyCommits::new(Arc::clone(&self.client.state)),
         };
         // The next request. Responses are sent while it waits to be admitted.
         let mut next: Option<BoxFuture<'_, io::Result<Serving>>> = None;
@@ -227,7 +230,7 @@ impl KafkaConnection {
         mut memory: Reservation,
         shared: &Shared<'_>,
     ) -> io::Result<Serving> {
-        let Shared { login, throttle, producer, consumer, turns, presence } = shared;
+        let Shared { login, throttle, producer, consumer, turns, presence, early_commits } = shared;
         let admitted = login.admit().await;
         let Session { broker, mut resources, .. } =
             admitted.map_err(|problem| self.refuse(&mut request, problem))?;
@@ -240,6 +243,7 @@ impl KafkaConnection {
             listener_port: self.listener_port,
             presence: Arc::clone(presence),
             redirects: producer.redirects.clone(),
+            early_commits: early_commits.clone(),
         };
         request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {

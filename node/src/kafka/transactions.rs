@@ -215,10 +215,9 @@ pub(super) async fn end(
     };
     let result = ended.await;
     let (number, epoch) = numbers(result.as_ref().ok().filter(|_| version >= NEXT_EPOCH_VERSION));
+    let code = result.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE);
     EndTxnResponseData::default()
-        .with_error_code(
-            result.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE),
-        )
+        .with_error_code(if request.committed { context.early_commits.code(code) } else { code })
         .with_producer_id(number)
         .with_producer_epoch(epoch)
 }

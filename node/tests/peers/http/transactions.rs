@@ -5,11 +5,11 @@ use hcube_core::record::{Record, kafka};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::fetch_request::{FetchPartition, FetchTopic};
 use kacrab_protocol::generated::{
-    ApiKey, EndTxnRequestData, EndTxnResponseData, ErrorCode, FetchRequestData, FetchResponseData,
-    InitProducerIdRequestData, InitProducerIdResponseData, OffsetFetchRequestData, OffsetFetchRequestTopic,
-    OffsetFetchResponseData, PartitionProduceData, ProduceRequestData, ProduceResponseData, TopicProduceData,
-    TxnOffsetCommitRequestData, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-    TxnOffsetCommitResponseData,
+    ApiKey, ApiVersionsRequestData, ApiVersionsResponseData, EndTxnRequestData, EndTxnResponseData,
+    ErrorCode, FetchRequestData, FetchResponseData, InitProducerIdRequestData, InitProducerIdResponseData,
+    OffsetFetchRequestData, OffsetFetchRequestTopic, OffsetFetchResponseData, PartitionProduceData,
+    ProduceRequestData, ProduceResponseData, TopicProduceData, TxnOffsetCommitRequestData,
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponseData,
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -121,7 +121,9 @@ impl Transactor {
         let end = EndTxnRequestData::default().with_transactional_id(text(self.id)).with_committed(commits);
         let end = end.with_producer_id(self.number).with_producer_epoch(self.epoch);
         let response = call!(self.client, EndTxn, 5, end, EndTxnResponseData);
-        (self.number, self.epoch) = (response.producer_id, response.producer_epoch);
+        if response.error_code == 0 {
+            (self.number, self.epoch) = (response.producer_id, response.producer_epoch);
+        }
         response.error_code.into()
     }
 }
@@ -292,6 +294,23 @@ async fn a_transaction_cannot_continue_in_a_topic_that_was_created_again() {
     assert_eq!(send(cube.request(0, Method::DELETE, "/v1/topics/t")).await.status, 204);
     cube.create("t", 1).await;
     assert_eq!(producer.write_at("t", "new", 1).await, ErrorCode::OutOfOrderSequenceNumber);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn java_repeats_a_commit_that_it_has_sent_before_its_batches() {
+    let cube = TestHypercube::new(1).await;
+    cube.create("t", 1).await;
+    let mut client = connect(&cube, 0).await;
+    let versions = ApiVersionsRequestData::default().with_client_software_name(text("apache-kafka-java"));
+    call!(client, ApiVersions, 3, versions, ApiVersionsResponseData);
+    let mut producer = Transactor::start(client).await.unwrap();
+    for _ in 0..2 {
+        assert_eq!(producer.end(true).await, ErrorCode::ConcurrentTransactions);
+        assert_eq!(producer.write("t", "late").await, ErrorCode::None);
+        assert_eq!(producer.end(true).await, ErrorCode::None);
+    }
+    assert_eq!(producer.end(true).await, ErrorCode::ConcurrentTransactions);
+    assert_eq!(producer.end(true).await, ErrorCode::InvalidTxnState);
 }
 
 #[tokio::test(flavor = "multi_thread")]
