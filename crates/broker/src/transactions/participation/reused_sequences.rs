@@ -1,4 +1,4 @@
-//! Tells a repeated batch from a new one with a used sequence, in transactions without KIP-890.
+//! Distinguishes a retried batch from a new one that reuses its sequence number, in transactions without KIP-890.
 //!
 //! An abort makes librdkafka drop the batches that it would have sent again. It gives their sequences to the next transaction,
 //! although they may be stored. So a batch is only a duplicate of one in the same transaction.
