@@ -38,8 +38,6 @@ class Context:
         self.leases: dict[tuple[Topic, str], list[str]] = {}
         # The last backup, and each content that timing allows.
         self.backup: tuple[Path, list[dict[str, Topic]]] | None = None
-        # The time of the model at the last change of the peers.
-        self.restarted = 0
         self.uses: Counter[str] = Counter()
 
     def name(self, short: str) -> str:

@@ -138,8 +138,6 @@ def transact(c: Context, producer: str, topic: str, keys: str, partition: int) -
 def transact_offsets(c: Context, producer: str, topic: str, group: str, to: str) -> None:
     name, state = c.topic(topic)
     transaction = transaction_in(c, producer, name, state)
-    # librdkafka can hang if the coordinator that it remembers has been down: docs/kafka.md.
-    require(not any(held == group and commit.time < c.restarted for _, held, _, commit in transaction.commits))
     offsets = [TopicPartition(name, partition, state.offset(partition, to)) for partition in range(state.partitions)]
     with c.kafka.consumer(c.name(group)) as consumer:
         c.producers[producer].send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT)

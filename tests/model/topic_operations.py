@@ -165,7 +165,6 @@ def restart(c: Context, how: str) -> None:
     if how == "restore":
         for producer in list(c.producers):
             expect_aborted(c, producer)
-    c.restarted = c.model.tick()
     c.http.close()
     c.await_transactions()
 
