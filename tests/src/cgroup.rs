@@ -1,7 +1,9 @@
 //! A control group with little memory, like that of a container.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::skip::skip_or_fail;
 
 /// The group and its limit, until this is dropped. Its processes have to end before.
 #[derive(Debug)]
@@ -14,10 +16,19 @@ pub struct SmallMemory {
 }
 
 impl SmallMemory {
-    /// `None` if this user may not create control groups.
+    /// Returns `None` if the test is skipped.
     pub fn new(mib: u64) -> Option<Self> {
+        match Self::create(mib) {
+            Ok(group) => Some(group),
+            Err(error) => {
+                skip_or_fail("cgroup", &format!("cannot create a control group with a memory limit: {error}"))
+            }
+        }
+    }
+
+    fn create(mib: u64) -> io::Result<Self> {
         let name = format!("hcube-tests-{}", std::process::id());
-        let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let groups = fs::read_to_string("/proc/self/cgroup")?;
         let path = |controller: &str| {
             let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
             lines.find(|(controllers, _)| controllers.split(',').any(|found| found == controller))
@@ -26,18 +37,23 @@ impl SmallMemory {
             Some(path) => {
                 (Path::new("/sys/fs/cgroup/memory"), path, "memory.limit_in_bytes", "memory.oom_control")
             }
-            None => (Path::new("/sys/fs/cgroup"), path("")?, "memory.max", "memory.events"),
+            None => (
+                Path::new("/sys/fs/cgroup"),
+                path("").ok_or(io::ErrorKind::Unsupported)?,
+                "memory.max",
+                "memory.events",
+            ),
         };
         let dir = mount.join(name);
-        fs::create_dir(&dir).ok()?;
+        fs::create_dir(&dir)?;
         let own = mount.join(path.trim_start_matches('/'));
         // In a container, the path can be that of the host.
         let own = if own.join("cgroup.procs").exists() { own } else { mount.to_owned() };
         let group = Self { dir, own, events };
-        fs::write(group.dir.join(limit), (mib << 20).to_string()).ok()?;
+        fs::write(group.dir.join(limit), (mib << 20).to_string())?;
         // Only version 2 has this file, and only with swap.
         let _ = fs::write(group.dir.join("memory.swap.max"), "0");
-        Some(group)
+        Ok(group)
     }
 
     /// Runs a function. The processes that it starts belong to the group.

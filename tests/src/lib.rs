@@ -28,6 +28,7 @@ pub mod reading;
 pub mod readme;
 pub mod s3_server;
 pub mod servers;
+pub mod skip;
 pub mod steady_traffic;
 pub mod tmpfs;
 pub mod wait;

@@ -38,7 +38,7 @@ pub struct NetnsCluster {
 }
 
 impl NetnsCluster {
-    /// Starts peers with 16 slots and three replicas. Returns `None` if this user cannot create namespaces.
+    /// Starts peers with 16 slots and three replicas. Returns `None` if the test is skipped.
     pub fn up(count: u16) -> Option<Self> {
         Self::start_all(count, false, false)
     }
@@ -64,7 +64,8 @@ impl NetnsCluster {
         let mut cluster =
             Self { network, net, is_ipv6, peers: Vec::new(), disks: Vec::new(), client: http::client(), dir };
         if !cluster.connect_host() {
-            return None;
+            let cause = format!("cannot connect this machine to the bridge as {}", cluster.host_address(254));
+            return crate::skip::skip_or_fail(if is_ipv6 { "ipv6" } else { "netns" }, &cause);
         }
         for name in ["secret", "token"] {
             write_secret(&cluster.path(name), TOKEN);
@@ -77,7 +78,7 @@ impl NetnsCluster {
                 assert!(ip(&["-n", &namespace, "addr", "del", "127.0.0.1/8", "dev", "lo"]), "no IPv4");
             }
             if has_disks {
-                cluster.disks.push(LoopDisk::mount(&cluster.path(&format!("disk-{vertex}"))));
+                cluster.disks.push(LoopDisk::mount(&cluster.path(&format!("disk-{vertex}")))?);
             }
             let peer = cluster.start(vertex);
             cluster.peers.push(peer);

@@ -4,6 +4,8 @@
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use crate::skip;
+
 /// Namespaces with one interface each, `eth0`. Dropping this deletes them.
 #[derive(Debug)]
 pub struct BridgedNetwork {
@@ -13,15 +15,20 @@ pub struct BridgedNetwork {
 }
 
 impl BridgedNetwork {
-    /// Creates a network without members. Returns `None` if this user cannot create namespaces.
+    /// Creates a network without members. Returns `None` if the test is skipped.
     pub fn create() -> Option<Self> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let network = Self { number: NEXT.fetch_add(1, Ordering::Relaxed), connected: Vec::new() };
         let bridge = network.bridge();
-        let is_created = ip(&["netns", "add", &bridge])
-            && ip(&["-n", &bridge, "link", "add", "bridge", "type", "bridge"])
-            && ip(&["-n", &bridge, "link", "set", "bridge", "up"]);
-        is_created.then_some(network)
+        let steps: [&[&str]; 3] = [
+            &["netns", "add", &bridge],
+            &["-n", &bridge, "link", "add", "bridge", "type", "bridge"],
+            &["-n", &bridge, "link", "set", "bridge", "up"],
+        ];
+        for step in steps {
+            skip::set_up("netns", Command::new("ip").args(step))?;
+        }
+        Some(network)
     }
 
     /// Part of all names, unique on this machine.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::network::BridgedNetwork;
 use crate::program::{self, CommandOutput, RunningCommand};
 use crate::readme::root;
+use crate::skip;
 use crate::wait::{eventually, seconds};
 
 /// Timeout of a command on a server. A server that joins waits up to 90 s for its messages.
@@ -26,9 +27,10 @@ pub struct TestServers {
 
 impl TestServers {
     /// Boots `server1` to `serverN` with the addresses 10.0.0.1 to 10.0.0.N. The package is in the working directory of their
-    /// commands. Returns `None` if this user cannot create namespaces.
+    /// commands. Returns `None` if the test is skipped.
     pub fn boot(count: u8) -> Option<Self> {
         let network = BridgedNetwork::create()?;
+        skip::set_up("systemd", Command::new("systemd-nspawn").arg("--version"))?;
         let dir = tempfile::Builder::new().prefix("hcube-servers-").tempdir().expect("a temporary directory");
         let mut servers = Self { servers: Vec::new(), network, dir, package: package() };
         servers.set_names((1..=count).map(|number| (number, address(0, number))));

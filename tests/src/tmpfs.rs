@@ -3,16 +3,22 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::skip;
+
 /// A mounted tmpfs, unmounted when dropped.
 #[derive(Debug)]
 pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// Creates a directory and mounts a tmpfs of this size on it. Returns `None` if this user may not mount.
+    /// Creates a directory and mounts a tmpfs of this size on it. Returns `None` if the test is skipped.
     pub fn mount(at: &Path, mebibytes: u32) -> Option<Self> {
         std::fs::create_dir_all(at).unwrap_or_else(|error| panic!("{}: {error}", at.display()));
         let options = format!("size={mebibytes}m,mode=700");
-        mount(&["-t", "tmpfs", "-o", &options, "hcube-tests"], at).then(|| Self(at.to_owned()))
+        skip::set_up(
+            "tmpfs",
+            Command::new("mount").args(["-t", "tmpfs", "-o", &options, "hcube-tests"]).arg(at),
+        )?;
+        Some(Self(at.to_owned()))
     }
 
     pub fn resize(&self, mebibytes: u32) {

@@ -24,7 +24,7 @@ runs:
           ~/.cargo/registry
         key: tests-${{ hashFiles('Cargo.*', 'rust-toolchain.toml', 'tests/kind/programs*') }}-${{ github.job }}
         restore-keys: tests-
-    # As root, because tests that create network namespaces and file systems are skipped otherwise.
+    # As root, because tests that create network namespaces and file systems fail otherwise.
     - shell: bash
       env:
         ARGUMENTS: ${{ inputs.arguments }}

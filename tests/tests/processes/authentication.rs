@@ -1,16 +1,13 @@
 //! Access without the administration token and the cluster secret.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test; clippy only excuses functions marked as such"
-)]
+#![allow(clippy::unwrap_used, reason = "a test; clippy only excuses functions marked as such")]
 
 use std::net::{TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use hcube_tests::raw::{connect, exchange, random_bytes, read_to_end};
+use hcube_tests::skip::skip_or_fail;
 use hcube_tests::{HttpPublisher, HttpResponse, LocalCluster};
 use serde_json::json;
 
@@ -113,10 +110,13 @@ fn listeners_are_bound_to_localhost(cluster: &LocalCluster) {
         socket.connect("192.0.2.1:9")?;
         socket.local_addr()
     });
-    let Ok(outside) = outside else {
-        println!("skipped: this machine has no address but its own");
-        return;
+    let outside = match outside {
+        Ok(address) => Some(address),
+        Err(error) => {
+            skip_or_fail("address", &format!("this machine has no address besides loopback: {error}"))
+        }
     };
+    let Some(outside) = outside else { return };
     for port in [cluster.base_port, cluster.peer_port(0), cluster.admin_port(0)] {
         let reached = TcpStream::connect_timeout(&(outside.ip(), port).into(), Duration::from_secs(1));
         assert!(reached.is_err(), "{}:{port} can be reached", outside.ip());

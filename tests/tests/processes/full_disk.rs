@@ -1,10 +1,6 @@
 //! A full disk, simulated by a small tmpfs under a peer's data directory.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test; clippy only excuses functions marked as such"
-)]
+#![allow(clippy::unwrap_used, reason = "a test; clippy only excuses functions marked as such")]
 
 use hcube_tests::history::{check, value};
 use hcube_tests::tmpfs::Tmpfs;
@@ -51,10 +47,7 @@ fn a_full_disk_refuses_publishes_and_serves_reads() {
     let mut disk = None;
     let shape = Shape { peers: 1, slots: 4, replication: 1 };
     let cluster = LocalCluster::start_with(shape, |dir| disk = Tmpfs::mount(&dir.join("peer-0"), SMALL_MIB));
-    let Some(disk) = disk else {
-        println!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let Some(disk) = disk else { return };
     cluster.create_topic("first", 1);
     cluster.create_topic("second", 1);
     let pull =
@@ -110,10 +103,7 @@ fn a_topic_can_be_deleted_after_many_clients_filled_the_disk() {
     let mut disk = None;
     let shape = Shape { peers: 1, slots: 4, replication: 1 };
     let cluster = LocalCluster::start_with(shape, |dir| disk = Tmpfs::mount(&dir.join("peer-0"), SMALL_MIB));
-    let Some(disk) = disk else {
-        println!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let Some(disk) = disk else { return };
     cluster.create_topic("kept", 1);
     for _ in 0..3 {
         cluster.create_topic("big", 4);
@@ -143,10 +133,7 @@ fn one_full_disk_among_three_stops_neither_the_others_nor_deletions() {
     let cluster = LocalCluster::start_with(Shape::of(3), |dir| {
         disk = Tmpfs::mount(&dir.join("peer-00"), SMALL_MIB);
     });
-    let Some(disk) = disk else {
-        println!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let Some(disk) = disk else { return };
     cluster.create_topic("kept", 4);
     cluster.create_topic("big", 4);
     let message = "x".repeat(LARGE_MESSAGE_BYTES);

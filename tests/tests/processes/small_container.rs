@@ -94,10 +94,7 @@ fn move_to(group: &SmallMemory, cluster: &LocalCluster) {
 
 #[test]
 fn a_peer_with_little_memory_refuses_requests_and_survives() {
-    let Some(group) = SmallMemory::new(MEMORY_MIB) else {
-        println!("skipped: this user may not create a control group");
-        return;
-    };
+    let Some(group) = SmallMemory::new(MEMORY_MIB) else { return };
     let cluster = LocalCluster::start_with(Shape { peers: 1, slots: 8, replication: 1 }, |_| {});
     move_to(&group, &cluster);
     cluster.create_topic("t", 8);
@@ -151,10 +148,7 @@ fn a_peer_with_little_memory_carries_the_largest_messages() {
     const CLIENTS: usize = 3;
     const MESSAGES: usize = 3;
     const BYTES: usize = (10 << 20) - 1000;
-    let Some(group) = SmallMemory::new(MEMORY_MIB) else {
-        println!("skipped: this user may not create a control group");
-        return;
-    };
+    let Some(group) = SmallMemory::new(MEMORY_MIB) else { return };
     let cluster = LocalCluster::start_with(Shape { peers: 3, slots: 8, replication: 3 }, |_| {});
     move_to(&group, &cluster);
     let _ =

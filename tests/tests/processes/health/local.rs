@@ -70,10 +70,7 @@ fn with_small_disk(expected: Expected, then: impl FnOnce(&LocalCluster)) {
     let mut disk = None;
     let cluster =
         LocalCluster::start_with(Shape::of(3), |dir| disk = Tmpfs::mount(&dir.join("peer-01"), LARGE_MIB));
-    let Some(disk) = disk else {
-        assert!(!rustix::process::geteuid().is_root(), "root can mount a tmpfs");
-        return;
-    };
+    let Some(disk) = disk else { return };
     let inject = || {
         disk.resize(100);
         then(&cluster);

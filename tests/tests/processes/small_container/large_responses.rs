@@ -112,9 +112,7 @@ impl TwoTenants {
 
 #[test]
 fn no_kafka_request_takes_the_memory_of_others() {
-    let Some(tenants) = TwoTenants::start() else {
-        return println!("skipped: this user may not create a control group");
-    };
+    let Some(tenants) = TwoTenants::start() else { return };
     let versions = tenants.socket().call((18, 0, ""), &[]).unwrap();
     let served: BTreeSet<_> =
         versions[6..].chunks(6).map(|api| i16::from_be_bytes([api[0], api[1]])).collect();
@@ -171,9 +169,7 @@ fn example(document: &Value, schema: &Value, count: usize) -> Value {
 
 #[test]
 fn no_http_request_takes_the_memory_of_others() {
-    let Some(tenants) = TwoTenants::start() else {
-        return println!("skipped: this user may not create a control group");
-    };
+    let Some(tenants) = TwoTenants::start() else { return };
     let document = tenants.cluster.get(0, "/openapi.json").json();
     let paths = document["paths"].as_object().unwrap();
     let mut count = 0;
