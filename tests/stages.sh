@@ -63,7 +63,7 @@ stage_workflows() {
 
 # Simulated hypercubes, one for each seed.
 stage_simulation() {
-    if ! runs simulation all-seeds; then
+    if ! starts simulation all-seeds; then
         export HCUBE_SIM_SEEDS=${HCUBE_SIM_SEEDS:-100}
     fi
     cargo_test "${simulator_build[@]}" --lib --test seeds -- --nocapture "${filter[@]}"
@@ -132,7 +132,7 @@ stage_verify() {
 # Each documented way to install hcube, and its use outside of this repository. The longest ones compile it again.
 stage_packages() {
     local options=()
-    if runs packages longest; then
+    if starts packages longest; then
         options=(--all)
     fi
     build_programs
@@ -156,7 +156,7 @@ stage_kubernetes() {
     kubectl --namespace hcube-system delete deployment/hcube-operator --ignore-not-found --cascade=foreground
     kubectl apply -f deploy/hcube.yaml >/dev/null
     kubectl --namespace hcube-system rollout status deployment/hcube-operator --timeout=120s
-    if runs kubernetes longest; then
+    if starts kubernetes longest; then
         ignored=all
     fi
     export HCUBE_FIGURES=$CARGO_TARGET_DIR/figures

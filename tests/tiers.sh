@@ -4,6 +4,8 @@
 readonly passed_commits=$cache/passed
 # The same for single parts, as lines "STAGE PART COMMIT".
 readonly passed_parts=$cache/passed-parts
+# A file "STAGE PART" for each part that has failed and not passed since. It contains the commit. `core` is the rest of a stage.
+readonly failed_parts=$cache/failed
 
 # All parts in the order of the file, as "STAGE PART", and why the selected ones run.
 parts=()
@@ -53,23 +55,64 @@ has_passed() {
         ! first_match "${@:2}" < <(changed_paths "$commit") >/dev/null
 }
 
-# record_parts STAGE STATUS LOG COMMIT FILTER...: remembers the parts that have run completely, and passed.
+# test_results LOG SKIPPED: a line "passed|failed|skipped TEST" for each test that cargo-nextest has run.
+test_results() {
+    awk '
+        FILENAME == ARGV[1] { skipped[$1]; next }
+        !/^ *[A-Z][A-Z +-]* \[ *[0-9.]+s\] / || $1 ~ /^(SLOW|SKIP|TERMINATING)$/ { next }
+        { print $1 !~ /^(PASS|LEAK)$/ ? "failed" : $NF in skipped ? "skipped" : "passed", $NF }' "$2" "$1" | sort -u
+}
+
+# record_failure 'STAGE PART'
+record_failure() {
+    git rev-parse HEAD >"$failed_parts/$1"
+}
+
+# record_pass 'STAGE PART' COMMIT: the commit is empty if files differ from it.
+record_pass() {
+    local failed_at
+    [[ -z $2 || $1 == *' core' ]] || echo "$1 $2" >>"$passed_parts"
+    [[ -e $failed_parts/$1 ]] || return 0
+    failed_at=$(<"$failed_parts/$1")
+    # A pass at an older commit, as in `git bisect`, says nothing about the failure.
+    if [[ $failed_at == "$(git rev-parse HEAD)" ]] || ! git merge-base --is-ancestor HEAD "$failed_at" 2>/dev/null; then
+        rm -f "$failed_parts/$1"
+    fi
+}
+
+# record_parts STAGE STATUS LOG SKIPPED COMMIT FILTER...: remembers the parts that have failed, and those that have run
+# completely and passed. A part with a skipped test has not passed.
 record_parts() {
-    local stage=$1 status=$2 log=$3 commit=$4 part name results
-    shift 4
-    mkdir -p "$cache"
-    for part in "${!reasons[@]}"; do
+    local stage=$1 status=$2 log=$3 skipped=$4 commit=$5 results unexplained part name own base=all option
+    shift 5
+    mkdir -p "$failed_parts"
+    results=$(test_results "$log" "$skipped")
+    unexplained=$results
+    for part in "${parts[@]}"; do
+        [[ $part == "$stage "*::* ]] || continue
         name=${part#* }
-        [[ -n $commit && $part == "$stage "* && ($# == 0 || " $* " == *" $name "*) && " $*" != *' -'* ]] || continue
-        if [[ $name == *::* ]]; then
-            # Other tests may have failed. The summary of a cancelled run has two numbers.
-            results=$(awk -v name="$name" 'index($NF, name) == 1 && $2 ~ /^\[/ && $1 != "SLOW" { print $1 }' "$log" | sort -u)
-            [[ $results == PASS ]] && grep -qE 'Summary \[.*\] [0-9]+ tests? run' "$log" || continue
-        else
-            ((status == 0 && $# == 0)) && [[ -z ${HCUBE_SIM_SEEDS:-} ]] || continue
+        own=$(awk -v name="$name" 'index($2, name) == 1 { print $1 }' <<<"$results" | sort -u)
+        unexplained=$(awk -v name="$name" 'index($2, name) != 1' <<<"$unexplained")
+        if [[ $own == *failed* ]]; then
+            record_failure "$part"
+        # Other tests may have failed. The summary of a cancelled run has two numbers.
+        elif [[ $own == passed && ($# == 0 || " $* " == *" $name "*) && " $*" != *' -'* ]] &&
+            grep -qE 'Summary \[.*\] [0-9]+ tests? run' "$log"; then
+            record_pass "$part" "$commit"
         fi
-        echo "$part $commit" >>"$passed_parts"
     done
+    ! has_core "$stage" || base=core
+    if ((status != 0)); then
+        # Each part of a stage also selects its core, so the last option that has started is enough.
+        option=$(sed -n "s/^Starting: $stage //p" "$log" | tail -n 1)
+        if [[ -n $option || $results != *failed\ * || $unexplained == *failed\ * ]]; then
+            record_failure "$stage ${option:-$base}"
+        fi
+    elif (($# == 0)) && [[ ! -s $skipped && ($stage != simulation || -z ${HCUBE_SIM_SEEDS:-}) ]]; then
+        for name in "$base" $(sed -n "s/^Starting: $stage //p" "$log"); do
+            record_pass "$stage $name" "$commit"
+        done
+    fi
 }
 
 # select_parts 'TURN...' PATH...: selects the parts that have one of these turns, and those that the paths reach.
@@ -92,9 +135,24 @@ select_parts() {
     done < <(grep -vE '^(#|$)' tests/parts.txt)
 }
 
-# runs STAGE PART: whether a part is selected.
-runs() {
-    [[ -n ${reasons[$1 $2]:-} ]]
+# known_failures: the parts that have failed and not passed since, one on each line. Needs select_parts.
+known_failures() {
+    local part
+    for part in "${stages[@]/%/ core}" "${parts[@]}"; do
+        [[ ! -e $failed_parts/$part ]] || echo "$part"
+    done
+}
+
+select_failures() {
+    local part
+    while read -r part; do
+        reasons[$part]="it has failed at $(cut -c1-7 "$failed_parts/$part")"
+    done < <(known_failures)
+}
+
+# starts STAGE OPTION: whether an option of a stage is selected. If so, a later failure of the stage counts as its failure.
+starts() {
+    [[ -n ${reasons[$1 $2]:-} ]] && echo "Starting: $1 $2"
 }
 
 # has_core STAGE: whether some of a stage runs each time.

@@ -32,7 +32,18 @@ jobs:
           mkdir -p ~/.cache/hcube
           gh run list --workflow ci.yml --event push --status success --limit 100 --json headSha --jq '.[].headSha' \
               >~/.cache/hcube/passed
+      # The parts that have failed in earlier runs, so that they run until they pass.
+      - uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/hcube/failed
+          key: failed-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: failed-
       - uses: ./.github/actions/tests
+      - uses: actions/cache/save@v4
+        if: ${{ !cancelled() }}
+        with:
+          path: ~/.cache/hcube/failed
+          key: failed-${{ github.run_id }}-${{ github.run_attempt }}
 
   book:
     runs-on: ubuntu-24.04
