@@ -67,6 +67,34 @@ stage_simulation() {
         export HCUBE_SIM_SEEDS=${HCUBE_SIM_SEEDS:-100}
     fi
     cargo_test "${simulator_build[@]}" --lib --test seeds -- --nocapture "${filter[@]}"
+    if ((${#filter[@]} == 0)) && starts simulation fresh-seeds; then
+        simulate_fresh_seeds
+    fi
+}
+
+# Seeds from a random start, or from HCUBE_SIM_FIRST_SEED. Those that have failed before run first, until they pass.
+simulate_fresh_seeds() {
+    local failed=$cache/failed-seeds first=${HCUBE_SIM_FIRST_SEED:-$SRANDOM} seed
+    touch "$failed"
+    for seed in $(sort -nu "$failed"); do
+        simulate "$failed" "$seed..$((seed + 1))"
+    done
+    : >"$failed"
+    simulate "$failed" "$first..$((first + 1000000))" --minutes "${HCUBE_SIM_MINUTES:-10}"
+}
+
+# simulate FILE SEEDS OPTION...: runs the simulator's program, and appends the seeds that fail to the file.
+simulate() {
+    echo "To repeat these seeds: cargo run --release -p hcube-sim -- --seeds ${*:2}"
+    with_clippy cargo run "${locked[@]}" "${simulator_build[@]}" --bin hcube-sim -- --seeds "${@:2}" | {
+        local line has_run=false
+        while IFS= read -r line; do
+            echo "$line"
+            [[ ! $line =~ ^seed\ ([0-9]+)\ failed ]] || echo "${BASH_REMATCH[1]}" >>"$1"
+            [[ ! $line =~ ^ran\ [1-9] ]] || has_run=true
+        done
+        $has_run || { echo "tests/run: hcube-sim has not reported that it ran a seed" >&2 && false; }
+    }
 }
 
 # The simulator must find each of the deliberate bugs.
@@ -175,13 +203,20 @@ stage_minikube() {
     nextest kubernetes --run-ignored all --filterset 'test(/^minikube::/)' -- "${filter[@]}"
 }
 
-# The tests of Kafka's clients, and Kafka's own tools.
+# Responses beside those of Kafka, and groups and transactions of two clients. The longest tests add the clients' whole suites,
+# and Kafka's own tools.
 stage_kafka() {
     local part
-    tests/kafka/suites
-    for part in responses acls users tools compaction pauses transactions order; do
-        tests/kafka/run "$part"
-    done
+    build_programs
+    tests/kafka/run responses
+    tests/kafka/suites 'franz-go TestTxnEtl'
+    tests/kafka/run pauses
+    if starts kafka longest; then
+        tests/kafka/suites
+        for part in acls users tools compaction transactions order; do
+            tests/kafka/run "$part"
+        done
+    fi
 }
 
 # Programs that use the released hcube-client still compile.

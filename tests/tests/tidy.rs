@@ -8,6 +8,8 @@ mod builds;
 mod docs;
 #[path = "tidy/modules.rs"]
 mod modules;
+#[path = "tidy/parts.rs"]
+mod parts;
 #[path = "tidy/settings.rs"]
 mod settings;
 #[path = "tidy/words.rs"]
