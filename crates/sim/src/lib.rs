@@ -29,6 +29,6 @@ pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
 pub use report::{ArchiveRunReport, CompactionReport, RunReport, TransactionReport};
 pub use scenario::{
-    ArchiveDisaster, Scenario, run, run_archived, run_compacted, run_damaged, run_transactional,
-    run_with_background_work, run_with_ill_peer,
+    ArchiveDisaster, RecoveryDisaster, Scenario, run, run_archived, run_compacted, run_damaged, run_recovery,
+    run_transactional, run_with_background_work, run_with_ill_peer,
 };

@@ -18,6 +18,7 @@ use hcube_core::feature;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, Vertex};
 use hcube_core::meta::{Founder, MemberAddresses, Meta};
 use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
+use hcube_log::disk::{Disk as _, File as _};
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
 use hcube_log::{HardState, Log, LogPosition, Op, OpenError, Recovery, WriteError};
 use hcube_storage::Storage;
@@ -142,6 +143,8 @@ pub(crate) struct Machine {
     /// The disk has damage that its peer must repair.
     pub is_injured: bool,
     pub was_injured: bool,
+    /// The disk has returned from a snapshot.
+    pub was_restored: bool,
     /// The process refuses to start from this disk. The peer must be replaced.
     pub refused: bool,
 }
@@ -171,6 +174,7 @@ impl Machine {
             damaged: BTreeSet::new(),
             is_injured: false,
             was_injured: false,
+            was_restored: false,
             refused: false,
         }
     }
@@ -326,6 +330,25 @@ impl Machine {
         self.disk.injure(path, injury);
         self.is_injured = true;
         self.was_injured = true;
+    }
+
+    /// Damages each place in the files that has this text, given its position.
+    pub fn injure_text(&mut self, text: &[u8], injury: impl Fn(usize) -> FileInjury) {
+        for (path, bytes) in self.disk.files().into_iter().filter(|(path, _)| !path.ends_with(".tmp")) {
+            let mut content = vec![0; bytes as usize];
+            let file = self.disk.open(&path).expect("it is listed");
+            if file.read_exact_at(&mut content, 0).is_err() {
+                (0..)
+                    .step_by(8)
+                    .zip(content.chunks_mut(8))
+                    .for_each(|(at, part)| _ = file.read_exact_at(part, at));
+            }
+            for byte in (0..content.len())
+                .filter(|byte| content[*byte] == text[0] && content[*byte..].starts_with(text))
+            {
+                self.injure(&path, &injury(byte));
+            }
+        }
     }
 
     /// Ends the process. The operating system still has its writes.

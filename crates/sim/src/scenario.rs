@@ -6,6 +6,7 @@ mod background;
 mod compacted;
 mod damaged;
 mod ill_peer;
+mod recovery;
 mod single_topic;
 mod timed_publisher;
 mod transactional;
@@ -35,6 +36,7 @@ pub use background::run_with_background_work;
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;
+pub use recovery::{RecoveryDisaster, run_recovery};
 pub use transactional::run_transactional;
 
 /// Parameters of a run.

@@ -120,6 +120,8 @@ pub(crate) struct Simulation {
     pub hung_disk: Option<usize>,
     /// Whether all copies of some records were damaged on purpose.
     pub expects_loss: bool,
+    /// Whether the run has a disaster, after which replicas may differ, and losses may be reported.
+    pub is_recovering: bool,
     pub store: StoreLink,
     /// The machine whose Raft messages are lost in both directions, while its requests and responses arrive.
     pub muted: Option<usize>,
@@ -159,6 +161,7 @@ impl Simulation {
             defers_actions: true,
             hung_disk: None,
             expects_loss: false,
+            is_recovering: false,
             store: StoreLink::default(),
             muted: None,
             watched: Vec::new(),
@@ -289,10 +292,24 @@ impl Simulation {
         self.inject_restart_bugs(at);
     }
 
-    /// The process exits and is restarted later.
-    fn exit_process(&mut self, at: usize) {
+    /// Ends a process. The operating system still has its writes.
+    pub fn kill(&mut self, at: usize) {
         self.machines[at].end();
         self.invariants.on_end(at);
+    }
+
+    /// Replaces the disk of a machine that is off with an earlier copy.
+    pub fn restore_disk(&mut self, at: usize, snapshot: hcube_log::disk::faulty::FaultyDisk) {
+        let machine = &mut self.machines[at];
+        assert!(machine.is_off(), "the disk is in use");
+        machine.disk = snapshot;
+        machine.was_injured = true;
+        machine.was_restored = true;
+    }
+
+    /// The process exits and is restarted later.
+    fn exit_process(&mut self, at: usize) {
+        self.kill(at);
         let pause = 200_000 + self.streams.machines.below(2_000_000);
         self.schedule(at, pause, ScheduledEvent::Start);
     }
@@ -442,8 +459,7 @@ impl Simulation {
         if self.machines[at].peer().is_some_and(hcube_broker::Peer::is_removed) {
             // Like a node, a removed peer exits.
             self.counters.left += 1;
-            self.machines[at].end();
-            self.invariants.on_end(at);
+            self.kill(at);
         }
     }
 

@@ -12,9 +12,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hcube_sim::{
-    Scenario, run, run_archived, run_compacted, run_damaged, run_transactional, run_with_background_work,
-    run_with_ill_peer,
+    Scenario, run, run_archived, run_compacted, run_damaged, run_recovery, run_transactional,
+    run_with_background_work, run_with_ill_peer,
 };
+
+type RunKind = (&'static str, fn(&Scenario));
+
+/// The runs of each seed in a range.
+const KINDS: [RunKind; 6] = [
+    ("faults", |scenario| _ = run(scenario)),
+    ("compaction", |scenario| _ = run_compacted(scenario)),
+    ("transactions", |scenario| _ = run_transactional(scenario)),
+    ("damage", |scenario| _ = run_damaged(scenario)),
+    ("archive", |scenario| _ = run_archived(scenario)),
+    ("recovery", |scenario| _ = run_recovery(scenario)),
+];
 
 /// Command line arguments.
 struct Args {
@@ -22,8 +34,8 @@ struct Args {
     end: u64,
     minutes: u64,
     threads: usize,
-    only_transactions: bool,
-    only_archive: bool,
+    /// The only kind of run.
+    only: Option<String>,
 }
 
 fn main() -> std::io::Result<()> {
@@ -40,6 +52,7 @@ fn main() -> std::io::Result<()> {
             run_damaged(&scenario),
             run_archived(&scenario),
             run_with_background_work(&scenario),
+            run_recovery(&scenario),
         );
         return writeln!(std::io::stdout(), "{reports:#?}");
     }
@@ -47,21 +60,15 @@ fn main() -> std::io::Result<()> {
         Some(args) if !arguments.is_empty() => run_many(&args),
         _ => writeln!(
             std::io::stderr(),
-            "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N] [--only transactions|archive]"
+            "usage: hcube-sim SEED | --seeds A..B [--minutes M] [--threads N] [--only {}]",
+            KINDS.map(|(kind, _)| kind).join("|")
         ),
     }
 }
 
 fn parse(arguments: &[String]) -> Option<Args> {
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let mut args = Args {
-        first: 0,
-        end: u64::MAX,
-        minutes: u64::MAX / 60,
-        threads,
-        only_transactions: false,
-        only_archive: false,
-    };
+    let mut args = Args { first: 0, end: u64::MAX, minutes: u64::MAX / 60, threads, only: None };
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return None };
         match name.as_str() {
@@ -71,8 +78,7 @@ fn parse(arguments: &[String]) -> Option<Args> {
             }
             "--minutes" => args.minutes = value.parse().ok()?,
             "--threads" => args.threads = value.parse().ok()?,
-            "--only" if value == "transactions" => args.only_transactions = true,
-            "--only" if value == "archive" => args.only_archive = true,
+            "--only" if KINDS.iter().any(|(kind, _)| kind == value) => args.only = Some(value.clone()),
             _ => return None,
         }
     }
@@ -82,7 +88,7 @@ fn parse(arguments: &[String]) -> Option<Args> {
 fn run_many(args: &Args) -> std::io::Result<()> {
     let started = Instant::now();
     let (next, failed) = (AtomicU64::new(args.first), AtomicBool::new(false));
-    let commits = AtomicU64::new(0);
+
     let out = Mutex::new(std::io::stdout());
     let print = |line: &str| {
         let mut out = out.lock().expect("no run panics while it holds the lock");
@@ -97,37 +103,18 @@ fn run_many(args: &Args) -> std::io::Result<()> {
                         break;
                     }
                     let scenario = Scenario::from_seed(seed);
-                    let run_all = || {
-                        if args.only_archive {
-                            return run_archived(&scenario).restored;
-                        }
-                        let committed = run_transactional(&scenario).committed;
-                        if args.only_transactions {
-                            return committed;
-                        }
-                        let _checked =
-                            (run_compacted(&scenario), run_damaged(&scenario), run_archived(&scenario));
-                        committed + run(&scenario).commits
-                    };
-                    match catch_unwind(AssertUnwindSafe(run_all)) {
-                        Ok(count) => _ = commits.fetch_add(count, Ordering::Relaxed),
-                        Err(_) => {
-                            failed.store(true, Ordering::Relaxed);
-                            print(&format!("seed {seed} failed; run it alone with `hcube-sim {seed}`"));
-                        }
-                    }
-                }
-            });
+                    for (kind, run) in KINDS.iter().filter(|(kind, _)| args.only.as_ref().is_none_or(|only| only == kind)) {
+    if catch_unwind(AssertUnwindSafe(|| run(&scenario))).is_err() {
+        failed.store(true, Ordering::Relaxed);
+        print(&format!("seed {seed} failed; repeat it with `hcube-sim --seeds {seed}..{} --only {kind}`", seed + 1));
+    }
+}
+}
+});
         }
     });
     let runs = next.load(Ordering::Relaxed).min(args.end) - args.first;
-    print(&format!(
-        "ran {runs} seeds from {}: {} {} in {} s",
-        args.first,
-        commits.load(Ordering::Relaxed),
-        if args.only_archive { "checkpoints restored" } else { "batches acknowledged" },
-        started.elapsed().as_secs()
-    ));
+    print(&format!("ran {runs} seeds from {} in {} s", args.first, started.elapsed().as_secs()));
     if failed.load(Ordering::Relaxed) {
         return Err(std::io::Error::other("some seeds failed"));
     }

@@ -6,7 +6,6 @@ use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::{NodeId, ProducerId};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_log::disk::faulty::FileInjury;
-use hcube_log::disk::{Disk as _, File as _};
 
 use super::single_topic::{SLOTS, create_topic, wait_for_reply};
 use super::{HEALING_US, Scenario, initial_meta, simulation};
@@ -131,24 +130,7 @@ impl DamagedRun {
 
     /// Damages a record in all files of a machine.
     fn injure(&mut self, at: usize, offset: u64, injury: impl Fn(usize) -> FileInjury) {
-        let machine = &mut self.sim.machines[at];
-        let value = value(offset);
-        let text = value.trim_end_matches('-').as_bytes();
-        for (path, bytes) in machine.disk.files().into_iter().filter(|(path, _)| !path.ends_with(".tmp")) {
-            let mut content = vec![0; bytes as usize];
-            let file = machine.disk.open(&path).expect("it is listed");
-            if file.read_exact_at(&mut content, 0).is_err() {
-                (0..)
-                    .step_by(8)
-                    .zip(content.chunks_mut(8))
-                    .for_each(|(at, part)| _ = file.read_exact_at(part, at));
-            }
-            for byte in (0..content.len())
-                .filter(|byte| content[*byte] == text[0] && content[*byte..].starts_with(text))
-            {
-                machine.injure(&path, &injury(byte));
-            }
-        }
+        self.sim.machines[at].injure_text(value(offset).trim_end_matches('-').as_bytes(), injury);
     }
 
     fn wait(&mut self, us: u64) {
