@@ -286,7 +286,7 @@ fn open_peer(config: &Config, disk: &RealDisk, member: MemberIdentity) -> Result
         torn_bytes = recovery.torn_bytes,
         "log opened"
     );
-    if let Some(damage) = &recovery.damage {
+    if let Some(damage) = recovery.damage.as_ref().filter(|damage| !damage.positions.is_empty()) {
         tracing::warn!(first = ?damage.positions.first(), replicas = damage.shards.len(), "the log is damaged, and is being repaired; check the disk");
     }
     let storage = Storage::new(disk.clone(), reader)

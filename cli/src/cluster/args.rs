@@ -93,11 +93,12 @@ pub enum ClusterCommand {
         #[command(flatten)]
         admin: AdminArgs,
     },
-    /// Check all files of all peers now, and repair what is damaged
+    /// Check all files and compare all replicas now, and repair what is wrong
     ///
-    /// Peers also do this by themselves, once a week. The command fails unless all peers end with good copies. After Ctrl-C, they continue.
+    /// Peers also do this by themselves. The command fails unless all peers end with good and equal copies, and it lists each loss that
+    /// nobody has accepted yet. After Ctrl-C, the peers continue.
     Scrub {
-        /// If too many copies of a slot's log are damaged, continue with the longest one; later messages are lost
+        /// List the losses, and accept them: slots continue without these messages, and health stops reporting them
         #[arg(long)]
         accept_data_loss: bool,
         #[command(flatten)]

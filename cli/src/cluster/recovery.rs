@@ -110,8 +110,8 @@ fn slots_warning(cluster: &Cluster, nodes: &[NodeId]) -> String {
     format!(
         "majority lost: {slots}. A slot is recovered if all of its lost voters are among the nodes {}. It \
          continues with the most complete remaining copy, or empty if there is none. Messages that only the \
-         lost disks held are gone for good, including acknowledged ones. Their offsets are assigned again, \
-         and cursors may point beyond the end. Transactions that were in progress may be committed in part.",
+         lost disks held are gone for good, including acknowledged ones. From feature level 5 on, the offsets \
+         of its partitions jump by billions, so that none is assigned again. Transactions that were in progress may be committed in part.",
         ids.join(" ")
     )
 }

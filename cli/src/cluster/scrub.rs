@@ -1,9 +1,10 @@
 //! `hcube cluster scrub` and `hcube topic skip-lost`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, StartScrub};
+use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, SlotLoss, StartScrub};
 use hcube_cli_common::output::{Output, Table, counted, grouped};
 use hcube_cli_common::progress::Progress;
 use hcube_cli_common::scrub::{ScrubRun, is_busy};
@@ -16,6 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const STALLED_MAX: Duration = Duration::from_secs(600);
 /// The same while a peer does not respond.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(20);
+/// How long it waits after one replica is stuck, to list the others too.
+const STUCK_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(serde::Serialize)]
+struct ScrubResult<'s> {
+    #[serde(flatten)]
+    status: &'s ScrubStatus,
+    /// What this command has given up.
+    accepted: Vec<SlotLoss>,
+}
 
 pub async fn run(administration: &Administration, accepts_loss: bool, output: &Output) -> anyhow::Result<()> {
     let admins = administration.admins();
@@ -23,14 +34,29 @@ pub async fn run(administration: &Administration, accepts_loss: bool, output: &O
     let mut progress = Progress::new(output);
     let mut status = ScrubStatus::default();
     let mut changed = (String::new(), Instant::now());
+    let mut listed = BTreeSet::new();
+    let mut accepted = Vec::new();
+    let mut stuck_since = None;
     while changed.1.elapsed() < if status.unreachable.is_empty() { STALLED_MAX } else { UNREACHABLE_MAX } {
         status = run.poll(admins, administration.cluster()).await?;
         let is_stuck = sum(&status, |peer| peer.stuck_replicas) > 0;
-        if is_stuck && accepts_loss {
+        let is_done = status.unreachable.is_empty() && !status.peers.iter().any(is_busy);
+        if accepts_loss && (is_stuck || (is_done && !status.losses.is_empty())) {
+            let new: Vec<_> =
+                status.losses.iter().filter(|loss| listed.insert(loss.id.clone())).cloned().collect();
+            if !new.is_empty() && !output.is_json() {
+                progress.end();
+                progress = Progress::new(output);
+                output.info("giving up:");
+                output.table(&losses_table(&new))?;
+            }
+            accepted.extend(new);
             let mut request = StartScrub::new(administration.cluster());
             request.accept_data_loss = true;
             admins.call(async |admin| admin.start_scrub(&request).await).await?;
-        } else if is_stuck || (status.unreachable.is_empty() && !status.peers.iter().any(is_busy)) {
+        } else if is_done
+            || (is_stuck && stuck_since.get_or_insert_with(Instant::now).elapsed() >= STUCK_WAIT)
+        {
             break;
         }
         let goal = goal(&status);
@@ -41,7 +67,10 @@ pub async fn run(administration: &Administration, accepts_loss: bool, output: &O
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     progress.end();
-    output.document(&status, |status| peers_table(status, &run))?;
+    output.document(&ScrubResult { status: &status, accepted }, |_| peers_table(&status, &run))?;
+    if !status.losses.is_empty() && !output.is_json() {
+        output.table(&losses_table(&status.losses))?;
+    }
     if !status.lost.is_empty() && !output.is_json() {
         output.table(&lost_table(&status.lost))?;
     }
@@ -67,7 +96,7 @@ fn goal(status: &ScrubStatus) -> String {
         format!(
             "the repair of {} and {}",
             counted(sum(status, |peer| peer.repairing_files), "file"),
-            counted(sum(status, |peer| peer.untrusted_replicas), "replica")
+            counted(sum(status, |peer| peer.untrusted_replicas.max(peer.differing_replicas)), "replica")
         )
     } else {
         format!("peers {}", status.unreachable.join(" "))
@@ -78,7 +107,7 @@ fn check(status: &ScrubStatus) -> anyhow::Result<()> {
     let stuck = sum(status, |peer| peer.stuck_replicas);
     ensure!(
         stuck == 0,
-        "the logs of {} cannot be restored, because too many copies are damaged; to continue with what is left, add --accept-data-loss",
+        "the logs of {} cannot be restored, because too few good copies are left; start all peers; to continue with what is left, add --accept-data-loss",
         counted(stuck, "replica")
     );
     if let Some(LostMessages { topic, partition, .. }) = status.lost.first() {
@@ -86,6 +115,10 @@ fn check(status: &ScrubStatus) -> anyhow::Result<()> {
             "messages are damaged on all replicas; to let readers pass them, run `hcube topic skip-lost {topic} --partition {partition}`"
         );
     }
+    ensure!(
+        status.losses.is_empty(),
+        "the replicas agree, but a recovery may have lost what is listed; to accept that, add --accept-data-loss"
+    );
     ensure!(
         status.unreachable.is_empty(),
         "these peers do not respond: {}; start them, and repeat the command",
@@ -110,6 +143,47 @@ fn peers_table(status: &ScrubStatus, run: &ScrubRun) -> Table {
         ]);
     }
     table
+}
+
+fn losses_table(losses: &[SlotLoss]) -> Table {
+    let mut table = Table::new(["topic", "partition", "lost offsets", "cause"]);
+    let mut ranges: Vec<_> =
+        losses.iter().flat_map(|loss| loss.ranges.iter().map(move |range| (range, loss))).collect();
+    ranges.sort_by_key(|(range, _)| *range);
+    for (range, loss) in ranges {
+        let offsets = format!(
+            "{}{} to {}",
+            if range.exact { "" } else { "any of " },
+            range.first_offset,
+            range.end_offset - 1
+        );
+        table.row([range.topic.clone(), range.partition.to_string(), offsets, cause(&loss.cause).to_owned()]);
+    }
+    let mut others = BTreeSet::new();
+    for loss in losses {
+        let what = match (loss.slot, loss.unlisted_ranges) {
+            _ if loss.cause == "other-state" => "none".to_owned(),
+            (None, _) => "none; changes of topics, members and access".to_owned(),
+            (Some(_), 0) if loss.ranges.is_empty() => "none; progress of groups".to_owned(),
+            (Some(_), 0) => continue,
+            (Some(slot), more) => format!("{} in slot {slot}", counted(more, "further partition")),
+        };
+        others.insert((what, cause(&loss.cause)));
+    }
+    for (what, cause) in others {
+        table.row(["-".to_owned(), "-".to_owned(), what, cause.to_owned()]);
+    }
+    table
+}
+
+fn cause(name: &str) -> &str {
+    match name {
+        "damage" => "damaged on all replicas",
+        "old-disks" => "disks went back in time",
+        "fork" => "only a replaced replica had them",
+        "other-state" => "a wrong replica was replaced",
+        other => other,
+    }
 }
 
 fn lost_table(all: &[LostMessages]) -> Table {

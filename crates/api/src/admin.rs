@@ -19,7 +19,7 @@ use crate::json::UuidSchema;
 pub use join::{INVITATION_PREFIX, JoinServer, ServerSecrets, is_invitation};
 pub use pod::{DiscardDirectory, FailedLookup, PodDiagnosis, UnusableDirectory};
 pub use recovery::{Recovered, UnsafeRecover};
-pub use scrub::{LostMessages, PeerScrub, ScrubStatus, SkipLost, StartScrub};
+pub use scrub::{LostMessages, LostOffsetRange, PeerScrub, ScrubStatus, SkipLost, SlotLoss, StartScrub};
 
 pub use members::{
     AddMember, ClusterRef, LostMember, MemberStatus, Members, PatchCluster, ReadReplicas, Removed,

@@ -3,6 +3,7 @@
 pub(crate) mod compaction;
 mod erasure;
 mod flush;
+mod freeing;
 pub(crate) mod retention;
 mod snapshots;
 mod staging;
@@ -12,6 +13,7 @@ use hcube_core::ids::{NodeId, ShardId};
 
 use self::compaction::{Compactions, decide_compactions, end_tombstone_waits};
 use self::flush::FlushQueue;
+use self::freeing::Freeing;
 use self::retention::LogStartSearches;
 use self::snapshots::Snapshots;
 use crate::command::SlotCommand;
@@ -28,6 +30,7 @@ pub(crate) struct Files {
     pub compactions: Compactions,
     pub snapshots: Snapshots,
     pub retention: LogStartSearches,
+    freeing: Freeing,
 }
 
 impl Files {
@@ -41,10 +44,14 @@ impl Files {
     pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
         match notice {
             PeerNotice::Tick => {
+                self.flushes.lacks_space = cx.env.disk_full || self.lacks_space();
                 self.flushes.schedule_merges(cx);
                 self.flushes.start_next_flush(cx);
                 self.compactions.advance_compaction(cx, &mut self.flushes, &self.snapshots);
                 self.snapshots.retry_staging(cx, &mut self.flushes);
+                if self.flushes.lacks_space {
+                    self.freeing.tick(cx, &mut self.snapshots);
+                }
             }
             PeerNotice::Review => {
                 cx.replicas.slots_led().into_iter().for_each(|shard| decide_compactions(cx, shard));
@@ -77,6 +84,10 @@ impl Files {
             PeerNotice::Destroyed { shard, unused } => {
                 self.snapshots.cancel_staging(cx, *shard);
                 self.flushes.delete_when_durable(unused.clone());
+            }
+            PeerNotice::BaseOffered(from, envelope) => self.offer_snapshot(cx, *from, (**envelope).clone()),
+            PeerNotice::Answered { origin: Origin::Freeing(shard), result } => {
+                self.freeing.answered(cx, &mut self.snapshots, *shard, result)
             }
             PeerNotice::Answered { origin: Origin::Snapshot(shard), result } => {
                 self.snapshots.records_fetched(cx, &mut self.flushes, *shard, (**result).clone())

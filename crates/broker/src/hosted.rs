@@ -13,7 +13,6 @@ use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::request::{Answer, Error, Request, StoredBatch, TopicRef};
-use crate::slot::PartitionState;
 
 /// Timeout of the coordinator's requests to other shards, in milliseconds.
 const REMOTE_TIMEOUT_MS: u64 = 10_000;
@@ -89,7 +88,7 @@ impl Hosted {
             let epoch = CoordinatorEpoch { partition, number: self.last_epoch };
             self.all.insert(partition, CoordinatedPartition { epoch, topic: topic.id, shard, term });
             let state = cx.replicas.partition(shard, (topic.id, partition));
-            let end = state.map_or(0, PartitionState::next_offset);
+            let end = state.map_or(0, |state| state.visible_end().0);
             let topic = TopicRef { name: topic.name.clone(), id: topic.id, version: topic.version };
             cx.actions.push(Action::Coordinator(CoordinatorInput::Elected { epoch, topic, end }));
         }

@@ -5,18 +5,21 @@ pub(crate) mod calls;
 mod checks;
 mod clock;
 pub(crate) mod context;
+mod dropped;
 pub(crate) mod environment;
 pub(crate) mod fetched;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod freshness;
 pub(crate) mod holds;
+mod marks;
 pub(crate) mod notice;
 mod placement;
 pub(crate) mod proposals;
 mod raft;
 pub(crate) mod replicas;
 mod restart;
+pub(crate) mod rewind;
 pub mod start;
 pub(crate) mod step;
 mod vitals;
@@ -35,7 +38,7 @@ use self::environment::Environment;
 use self::notice::PeerNotice;
 use self::replicas::Replicas;
 use crate::slot::DecisionTime;
-use crate::{Action, Frame};
+use crate::{Action, Frame, Pulse};
 
 pub(crate) struct Kernel {
     pub env: Environment,
@@ -71,7 +74,10 @@ impl Kernel {
             self.beat();
         }
         self.replicas.shards.set_overloaded(self.env.vitals.is_overloaded());
-        self.replicas.shards.tick();
+        self.replicas.marks.review_start(self.env.ticks, || self.env.mates());
+        if self.replicas.marks.started_tick.is_some() {
+            self.replicas.shards.tick();
+        }
         // Under overload, each tick is a beat.
         if is_beat && !self.env.vitals.is_overloaded() {
             self.replicas.shards.align_heartbeats();
@@ -98,11 +104,7 @@ impl Kernel {
 
     /// Checks the disk and the links, and informs the other peers.
     fn beat(&mut self) {
-        let Environment { meta, node: own, .. } = &self.env;
-        let placements = meta.shards().filter(|(_, placement)| placement.replica_on(*own).is_some());
-        let mut mates = BTreeSet::new();
-        mates.extend(placements.flat_map(|(_, placement)| placement.voting_nodes()));
-        mates.retain(|node| node != own && meta.members.contains_key(node));
+        let mates = self.env.mates();
         for node in self.env.vitals.beat(self.env.now.mono_ms, mates, self.env.disk_full) {
             self.env.links.remove(&node);
             self.notices.push_back(PeerNotice::Silent(node));
@@ -114,6 +116,7 @@ impl Kernel {
         let pulses =
             self.env.vitals.pulses(self.env.now.mono_ms, self.env.is_shutting_down || self.env.disk_full);
         for (to, pulse) in pulses.filter(|(to, _)| only_to.is_none_or(|only| only == *to)) {
+            let pulse = Pulse { marks: self.replicas.marks.for_node(to), ..pulse };
             self.actions.push(Action::Send { to, frame: Frame::Pulse(pulse) });
         }
     }
@@ -132,6 +135,7 @@ impl Kernel {
         }
         self.send_pulses(Some(node));
         self.env.clocks.link_up(node);
+        self.notices.push_back(PeerNotice::Linked(node));
     }
 
     pub fn link_broke(&mut self, node: NodeId) {

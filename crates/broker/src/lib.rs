@@ -39,7 +39,9 @@ pub use membership::force_recovery::recovered_in_epoch;
 pub use merge::MergePolicy;
 pub use peer::Peer;
 pub use peer::status::Status;
-pub use protocol::observations::{Illness, LinkQuality, Observations, ObservedPeer, Pulse};
+pub use protocol::observations::{
+    Illness, LinkQuality, LogMark, Observations, ObservedPeer, Pulse, PulseMarks,
+};
 pub use protocol::watch::{
     LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
 };
@@ -95,6 +97,8 @@ pub struct Config {
     pub scrub_interval_ms: u64,
     /// Ticks that a deletion or a compaction waits for the upload of its records to the archive.
     pub archive_hold_ticks: u64,
+    /// Ticks between two [checks](hcube_core::history) of a shard that changes.
+    pub check_ticks: u64,
 }
 
 impl Default for Config {
@@ -114,6 +118,7 @@ impl Default for Config {
             full_disk_publish_bytes: 8 << 20,
             load_ticks: 100,
             archive_hold_ticks: 30,
+            check_ticks: 300,
             scrub_interval_ms: 7 * 86_400_000,
             busy_load: hcube_core::load::BUSY_LOAD,
         }

@@ -43,7 +43,12 @@ impl OwnMembership {
         if let PeerNotice::Tick = notice {
             if cx.env.is_shutting_down {
                 transfer_leaderships(cx);
-            } else if cx.env.ticks == CAMPAIGN_TICKS {
+            } else if cx
+                .replicas
+                .marks
+                .started_tick
+                .is_some_and(|tick| cx.env.ticks == CAMPAIGN_TICKS.max(tick + 1))
+            {
                 campaign_preferred(cx);
             }
             if cx.env.vitals.illness().is_some() {

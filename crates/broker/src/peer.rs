@@ -45,7 +45,9 @@ impl Peer {
     ) -> Result<Self, StartError> {
         let kernel = Kernel::start(config, node, recovery, read, now, seed)?;
         let mut peer = Self { parts: Components::new(&kernel), kernel, was_active: true };
-        if recovery.damage.is_some() {
+        // Replicas that were reset, or whose disk went back, are untrusted without a damaged frame.
+        let is_rewound = peer.kernel.replicas.marks.is_rewound();
+        if recovery.damage.as_ref().is_some_and(|damage| !damage.positions.is_empty() || !is_rewound) {
             peer.parts.repair.log_was_damaged(now);
         }
         peer.deliver_notices();
@@ -87,6 +89,7 @@ impl Peer {
             }
             Event::Written { number, positions } => {
                 kernel.env.vitals.disk.finished(now.mono_ms, number);
+                kernel.replicas.marks.written(number, &positions);
                 let messages = kernel.replicas.shards.persisted(number, positions);
                 kernel.send_raft(messages);
                 parts.files.flushes.written(&mut kernel.context(), number);
@@ -185,7 +188,7 @@ impl Peer {
             Frame::Response(response) => {
                 parts.router.forwarded_response(&mut kernel.context(), from, response)
             }
-            Frame::Pulse(_) => {}
+            Frame::Pulse(pulse) => kernel.marks_received(from, pulse.marks),
             Frame::Cancel(id) => kernel.context().cancel(Origin::Peer(from, id)),
             Frame::Clock { wall_ms } => kernel.env.clocks.received(kernel.env.now, from, wall_ms),
         }
@@ -239,6 +242,7 @@ impl Peer {
         let write = ready.write.as_ref().map(|write| write.number);
         if let Some(write) = &ready.write {
             self.kernel.env.vitals.disk.started(self.kernel.env.now.mono_ms, write.number, write.sync);
+            self.kernel.replicas.marks.write_started(write.number);
         }
         self.kernel.actions.extend(ready.write.map(Action::Write));
         ready.restored.into_iter().for_each(|restored| self.kernel.restored(restored));
@@ -261,6 +265,7 @@ impl Peer {
         ready.roles.into_iter().for_each(|role| self.kernel.role_changed(role));
         ready.reads.into_iter().for_each(|read| self.kernel.read_confirmed(read));
         self.kernel.actions.extend(ready.fetches.into_iter().map(Action::Fetch));
+        ready.anomalies.into_iter().for_each(|(shard, anomaly)| self.kernel.anomaly(shard, anomaly));
     }
 }
 

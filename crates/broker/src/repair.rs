@@ -1,25 +1,35 @@
 //! Finds damage on the disk, and repairs it from other replicas.
 //!
 //! A failed read or the `scrub` causes one of the `checks`. It finds the unreadable `records`, which are fetched. Then the damaged
-//! file is rewritten, or the log renewed. Damage that the log has at the start also affects the state of Raft, see `logs`.
+//! file is rewritten, or the log renewed. Damage that the log has at the start also affects the state of Raft, see `logs`. So does a disk
+//! that went back, and a replica that fails its `comparisons`. What nobody has is listed by a `survey`, and ends among the `losses`.
 
 mod checks;
+mod comparisons;
+mod copies;
 mod fit;
 mod floor;
 mod logs;
+mod losses;
 mod metadata_copy;
 mod records;
 mod scrub;
+mod survey;
+mod verdict;
 mod witness;
 
+use hcube_core::feature;
+use hcube_core::ids::ShardId;
+
 use self::checks::PartChecks;
+use self::comparisons::Comparisons;
 use self::logs::{LogRepairs, untrusted};
 use self::metadata_copy::MetadataCopy;
 use self::records::{RecordRepairs, skip_lost};
 use self::scrub::Scrubber;
 use self::witness::WitnessReads;
 use crate::Now;
-use crate::damage::{DamageReport, DiskPart, LostRecords, RepairEvent, RepairOrder};
+use crate::damage::{DamageReport, DiskPart, LostRecords, RecoveryReport, RepairEvent, RepairOrder};
 use crate::kernel::calls::call::{CallId, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
@@ -34,6 +44,7 @@ pub(crate) struct Repair {
     pub checks: PartChecks,
     pub records: RecordRepairs,
     logs: LogRepairs,
+    comparisons: Comparisons,
     witness: WitnessReads,
     scrub: Scrubber,
     copy: MetadataCopy,
@@ -50,9 +61,20 @@ impl Repair {
     }
 
     pub fn notice(&mut self, cx: &mut Context<'_>, notice: &PeerNotice) {
+        self.comparisons.notice(cx, notice);
         match notice {
+            PeerNotice::Distrusted(shard) => {
+                self.logs.begin_again(*shard);
+                if *shard == Some(ShardId::META) {
+                    self.copy.renew(cx);
+                }
+            }
+            PeerNotice::Answered { origin: Origin::Survey(shard, node), result } => {
+                self.logs.surveyed(cx, *shard, *node, result)
+            }
             PeerNotice::Tick => {
                 self.logs.tick(cx);
+                losses::tick(cx);
                 self.checks.tick(cx);
                 self.scrub.tick(cx);
                 if self.checks.damaged_since().next().is_none() {
@@ -92,6 +114,11 @@ impl Repair {
                 self.checks.checked(cx, result);
             }
             RepairEvent::Entries { call, data } => self.witness.entries_read(cx, call, data),
+            RepairEvent::DamagedEntry { call, entry } => self.witness.damaged_read(cx, call, entry),
+            RepairEvent::DamagedBatch { call, batch } if cx.calls.get(call).is_some() => {
+                cx.finish(call, Ok(Answer::DamagedBatch(batch)))
+            }
+            RepairEvent::DamagedBatch { .. } => {}
             RepairEvent::ScrubLoaded(state) => self.scrub.loaded(cx, &state),
             RepairEvent::CopyStored(damaged) => self.copy.stored(damaged),
         }
@@ -100,17 +127,27 @@ impl Repair {
 
     /// Serves a request for this node.
     pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId) {
-        let Request::Repair { order, .. } = cx.calls[id].request else { return self.witness.serve(cx, id) };
+        let order = match cx.calls[id].request {
+            Request::Repair { order, .. } => order,
+            Request::WitnessLog { shard, .. } => return self.witness.serve(cx, id, self.logs.vouched(shard)),
+            _ => return copies::fetch_damaged(cx, id),
+        };
         match order {
             _ if !self.scrub.is_loaded() => return cx.park(id),
             RepairOrder::Report => {}
-            RepairOrder::Scrub => self.scrub.begin(cx, true),
+            RepairOrder::Scrub => {
+                self.scrub.begin(cx, true);
+                self.comparisons.verify(cx);
+            }
             RepairOrder::Skip(partition) => {
                 if let Err(error) = skip_lost(cx, partition) {
                     return cx.finish(id, Err(error));
                 }
             }
-            RepairOrder::AcceptLoss => self.logs.accept_loss(cx),
+            RepairOrder::AcceptLoss => {
+                self.logs.accept_loss(cx);
+                self.comparisons.accept_loss(cx);
+            }
         }
         let report = self.report(cx.env, cx.replicas);
         cx.finish(id, Ok(Answer::Damage(Box::new(report))));
@@ -129,16 +166,32 @@ impl Repair {
             Some(LostRecords { topic, partition: run.partition.1, first: run.first, end: run.end })
         });
         let repaired = self.checks.repaired + self.copy.repaired;
+        let disputed: Vec<_> = self.comparisons.previews(env, replicas).collect();
+        let stuck_replicas = (self.logs.stuck(env).count() + disputed.len()) as u64;
+        let doubted = replicas.disputes.values().filter(|dispute| !dispute.is_won).count();
+        let recovery = RecoveryReport {
+            old_disks: replicas.marks.old_disks,
+            differing_replicas: (doubted + losses::unrecorded_resets(replicas)) as u64,
+            impossible_entries: replicas.impossible_entries,
+            previews: self.logs.previews(env).chain(disputed).collect(),
+        };
+        let mut scrub = self.scrub.report(env, replicas);
+        scrub.is_running |= self.comparisons.is_verifying();
         DamageReport {
             waiting: ages_ms.len() as u64,
             waiting_ms: ages_ms.into_iter().max().unwrap_or(0),
             untrusted_replicas: untrusted(replicas).len() as u64,
-            stuck_replicas: self.logs.stuck(env.ticks).count() as u64,
+            stuck_replicas,
             found: repaired + self.checks.damaged_since().count() as u64,
             repaired,
             fetched_bytes: self.records.fetched_bytes,
             lost: lost.take(REPORTED_LOSSES_MAX).collect(),
-            scrub: self.scrub.report(env, replicas),
+            scrub,
+            recovery: if env.meta.feature_level >= feature::LOSSES {
+                recovery
+            } else {
+                RecoveryReport::default()
+            },
         }
     }
 }

@@ -100,7 +100,7 @@ impl Router {
             ServedBy::Node(node) => {
                 // Requests to unknown nodes fail here.
                 // The metadata of a damaged peer may be older than its links.
-                let is_witness = matches!(call.origin, Origin::Witness(..));
+                let is_witness = matches!(call.origin, Origin::Witness(..) | Origin::Survey(..));
                 let is_remote =
                     node != cx.env.node && (is_witness || cx.env.meta.members.contains_key(&node));
                 return Ok(if is_remote { Destination::Remote(node) } else { Destination::Local });

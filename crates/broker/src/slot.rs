@@ -7,7 +7,9 @@ mod aborted;
 mod archived;
 mod compaction;
 mod counts;
+mod history;
 mod idle_producers;
+mod losses;
 mod marks;
 mod open_transactions;
 pub mod partition;
@@ -24,6 +26,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use hcube_core::history::History;
 use hcube_core::ids::ProducerId;
 use hcube_core::record::Batch;
 use hcube_core::topic::Name;
@@ -36,6 +39,7 @@ use crate::transaction::TransactionMark;
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
 pub use compaction::DecisionTime;
 pub use counts::{COUNTED_BYTES_MAX, MessageCount, PartitionEnds, Tally};
+pub use losses::{LossOutcome, OpenLoss};
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
 pub use open_transactions::OpenTransaction;
 pub use partition::{Chunk, ChunkLocation, PartitionState};
@@ -79,6 +83,12 @@ pub struct SlotStateMachine {
     /// Encoded by [`snapshot`], if there are any.
     #[serde(skip)]
     transactional_ids: TransactionalIds,
+    /// Encoded by [`snapshot`], unless it is empty.
+    #[serde(skip)]
+    history: History,
+    /// Encoded by [`snapshot`], if there is one.
+    #[serde(skip)]
+    loss: Option<OpenLoss>,
     /// Number of producers in all partitions.
     #[serde(skip)]
     producers: usize,
@@ -98,6 +108,8 @@ pub enum Applied {
         epoch: u32,
     },
     Transaction(TransactionResult),
+    /// The command was ignored, because its leader must have had another state.
+    Impossible,
     Done,
 }
 
@@ -113,10 +125,7 @@ impl SlotStateMachine {
         self.conf_version = self.conf_version.max(version);
     }
 
-    /// Applies the command at `index` of the slot's log.
-    ///
-    /// # Panics
-    /// If offsets have gaps, timestamps decrease, or a batch is duplicated. Leaders never propose that.
+    /// Applies the command at `index` of the slot's log. Replicas use [`Self::apply_entry`].
     pub fn apply(&mut self, index: u64, command: &SlotCommand) -> Applied {
         // These know their size only afterwards.
         match command {
@@ -139,6 +148,8 @@ impl SlotStateMachine {
                     .change_partition(*partition, |state| state.truncate_below(*offset, messages.as_ref()));
             }
             SlotCommand::Transaction(command) => return self.apply_transaction(index, command),
+            SlotCommand::Lost(lost) => return self.begin_loss(lost),
+            SlotCommand::Resume(resumption) => return self.resume(index, resumption),
             _ => {}
         }
         let (added, removed) = self.state_bytes_delta(command);
@@ -179,9 +190,12 @@ impl SlotStateMachine {
             SlotCommand::Consume { .. }
             | SlotCommand::Publish { .. }
             | SlotCommand::LogStart { .. }
+            | SlotCommand::Lost(_)
+            | SlotCommand::Resume(_)
             | SlotCommand::Transaction(_) => {
                 unreachable!("handled by `apply`")
             }
+            SlotCommand::Check(_) => Applied::Done,
             SlotCommand::RegisterPublisher { name, id, previous } => {
                 self.register_publisher(name, *id, *previous)
             }
@@ -216,7 +230,12 @@ impl SlotStateMachine {
             SlotCommand::LogStart { messages: Some(messages), .. } => {
                 (messages.unstarted.len() * progress::PROGRESS_BYTES, 0)
             }
-            SlotCommand::LogStart { .. } | SlotCommand::ChangeTime(_) | SlotCommand::Compact { .. } => (0, 0),
+            SlotCommand::LogStart { .. }
+            | SlotCommand::ChangeTime(_)
+            | SlotCommand::Compact { .. }
+            | SlotCommand::Check(_)
+            | SlotCommand::Lost(_)
+            | SlotCommand::Resume(_) => (0, 0),
             SlotCommand::Open { partition, .. } => {
                 added(partition::PARTITION_BYTES, !self.partitions.contains_key(partition))
             }
@@ -253,14 +272,20 @@ impl SlotStateMachine {
         timestamp_ms: u64,
         (batch, mark): (&bytes::Bytes, Option<&TransactionMark>),
     ) -> Applied {
+        let follows_loss = self.loss.is_some();
+        let timestamp_ms = if follows_loss { timestamp_ms.max(self.timestamp_ms) } else { timestamp_ms };
         self.expire_producers(timestamp_ms);
+        let mark = if follows_loss { self.bridge_loss(index, id, base_offset, mark) } else { mark };
         let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
         let batch = Batch::parse_stored(batch.clone()).expect("the leader validated the batch");
-        // The leader has checked the sequence against the whole log. A duplicate here would be a bug.
-        let admission = partition.admit(&batch);
-        assert!(!matches!(admission, Admission::Duplicate(_)), "duplicate batch in the log");
-        assert_eq!(base_offset, partition.next_offset(), "gap between offsets");
-        assert!(timestamp_ms >= self.timestamp_ms, "timestamps decrease");
+        // The leader has checked all this against the whole log.
+        if (!follows_loss && matches!(partition.admit(&batch), Admission::Duplicate(_)))
+            || base_offset != partition.next_offset()
+            || timestamp_ms < self.timestamp_ms
+            || mark.is_some_and(|mark| !partition.fits(mark))
+        {
+            return Applied::Impossible;
+        }
         self.timestamp_ms = timestamp_ms;
         let before = partition.producers().len();
         let bytes = (mark.is_some() || partition.holds_records()).then(|| partition.state_bytes());

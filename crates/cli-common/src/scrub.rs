@@ -45,5 +45,5 @@ impl ScrubRun {
 
 /// Whether a peer is still checking or repairing.
 pub fn is_busy(peer: &PeerScrub) -> bool {
-    peer.running || peer.repairing_files > 0 || peer.untrusted_replicas > 0
+    peer.running || peer.repairing_files > 0 || peer.untrusted_replicas > 0 || peer.differing_replicas > 0
 }

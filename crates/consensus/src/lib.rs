@@ -165,6 +165,15 @@ pub struct Write {
     pub sync: bool,
 }
 
+/// A message of a leader that Raft cannot explain. It was dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Anomaly {
+    /// The leader counts on entries that this replica has acknowledged, but no longer has.
+    Forgotten,
+    /// The leader has another entry than one that this replica has committed.
+    Contradicted,
+}
+
 /// Actions for the caller, to be handled in the order of the fields.
 #[derive(Debug, Default)]
 pub struct Ready {
@@ -182,6 +191,8 @@ pub struct Ready {
     pub reads: Vec<ReadIndex>,
     /// Entries to read from the log.
     pub fetches: Vec<Fetch>,
+    /// Signs of a disk that went back in time, here or elsewhere.
+    pub anomalies: Vec<(ShardId, Anomaly)>,
 }
 
 /// Replication progress of a replica, as known to the leader.
@@ -207,5 +218,6 @@ impl Ready {
             && self.roles.is_empty()
             && self.reads.is_empty()
             && self.fetches.is_empty()
+            && self.anomalies.is_empty()
     }
 }

@@ -1,5 +1,6 @@
 //! The Raft state machine of one replica.
 
+mod anomalies;
 mod coalesce;
 mod commits;
 mod force;
@@ -24,8 +25,8 @@ use crate::entry::kind_of;
 use crate::storage::{Located, LogFetch, Store};
 use crate::wire::Envelope;
 use crate::{
-    Committed, CommittedEntry, ELECTION_TICKS, EntryKind, Follower, HEARTBEAT_TICKS, Outgoing, ProposeError,
-    Proposed, ReadIndex, Ready, Role,
+    Anomaly, Committed, CommittedEntry, ELECTION_TICKS, EntryKind, Follower, HEARTBEAT_TICKS, Outgoing,
+    ProposeError, Proposed, ReadIndex, Ready, Role,
 };
 use coalesce::coalesce;
 use commits::Commits;
@@ -83,6 +84,7 @@ pub(crate) struct Shard {
     responded_at: BTreeMap<ReplicaId, u64>,
     fetching: BTreeMap<u64, LogFetch>,
     commits: Commits,
+    anomaly: Option<Anomaly>,
     ticks: u64,
 }
 
@@ -106,6 +108,7 @@ impl Shard {
             responded_at: BTreeMap::new(),
             fetching: BTreeMap::new(),
             commits: Commits::default(),
+            anomaly: None,
             ticks: 0,
         };
         for (index, change) in changes {
@@ -151,11 +154,17 @@ impl Shard {
     }
 
     pub fn step(&mut self, from: NodeId, envelope: Envelope) {
+        if envelope.is_adopted() {
+            return self.adopt_snapshot(envelope.message.get_snapshot().clone());
+        }
         let known = self.nodes.get(&envelope.from) == Some(&from);
         if !known || envelope.to != self.replica || !self.trust.admits(&envelope.message) {
             return;
         }
         if envelope.message.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {
+            return;
+        }
+        if !self.is_plausible(&envelope.message) {
             return;
         }
         let Message { msg_type, term, .. } = envelope.message;
@@ -342,6 +351,7 @@ impl Shard {
             }
         }
         self.report_role(output.ready);
+        output.ready.anomalies.extend(self.anomaly.take().map(|anomaly| (self.id, anomaly)));
         sync
     }
 

@@ -25,6 +25,8 @@ pub struct Shards {
     active: BTreeSet<ShardId>,
     /// Operations of created and destroyed replicas since the last write.
     pending_ops: Vec<Op>,
+    /// A note for the next write, which needs no sync.
+    lazy_note: Option<Bytes>,
     /// Number of entries by shard for each write in progress. Used to assign the returned positions.
     entry_counts: BTreeMap<u64, Vec<(ShardId, usize)>>,
     next_write: u64,
@@ -43,6 +45,7 @@ impl Shards {
             shards: ShardMap::default(),
             active: BTreeSet::new(),
             pending_ops: Vec::new(),
+            lazy_note: None,
             entry_counts: BTreeMap::new(),
             next_write: 1,
             last_token: 0,
@@ -95,10 +98,23 @@ impl Shards {
         vote: u64,
     ) {
         let hard_state = HardState { term: base.term, vote, commit: base.index };
-        let store = Store::new(hard_state, &base, &[], Vec::new(), self.config.cache_bytes);
-        let (applied, conf) = (base.index, base.conf.clone());
+        self.insert_empty(shard, replica, &base, nodes, hard_state);
         self.pending_ops.push(Op::Base { shard, replica, base });
         self.pending_ops.push(Op::HardState { shard, hard_state });
+    }
+
+    /// Inserts a replica without entries.
+    fn insert_empty(
+        &mut self,
+        shard: ShardId,
+        replica: ReplicaId,
+        base: &Base,
+        nodes: BTreeMap<ReplicaId, NodeId>,
+        hard_state: HardState,
+    ) {
+        let store = Store::new(hard_state, base, &[], Vec::new(), self.config.cache_bytes);
+        let applied = base.index;
+        let conf = base.conf.clone();
         self.insert(shard, replica, ReplicaStart { store, applied, conf, changes: Vec::new(), nodes });
     }
 
@@ -366,6 +382,7 @@ impl Shards {
         let write = self.next_write;
         let mut ops = std::mem::take(&mut self.pending_ops);
         let mut sync = !ops.is_empty();
+        ops.extend(self.lazy_note.take().map(Op::Note));
         let mut entry_counts = Vec::new();
         for id in std::mem::take(&mut self.active) {
             let Some(shard) = self.shards.get_mut(&id) else { continue };

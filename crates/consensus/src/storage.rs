@@ -107,6 +107,18 @@ impl Store {
         self.base_index
     }
 
+    /// The base, without its files.
+    pub fn base(&self) -> Base {
+        let state = self.snapshot.state.clone();
+        Base {
+            index: self.base_index,
+            term: self.base_term,
+            conf: self.conf.clone(),
+            state,
+            ..Base::default()
+        }
+    }
+
     /// Sets the configuration for a new `raft` instance.
     pub fn set_initial(&mut self, conf: ConfState) {
         self.initial = conf;

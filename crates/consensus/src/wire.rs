@@ -51,6 +51,37 @@ impl Envelope {
         Some(Self { shard, from: ReplicaId(message.from), to: ReplicaId(message.to), message })
     }
 
+    /// A snapshot that no leader has sent: an untrusted replica has taken this base from any other one. `None` if its configuration
+    /// is invalid.
+    pub fn adopted(shard: ShardId, to: ReplicaId, base: hcube_log::Base) -> Option<Self> {
+        // No message between nodes has the term 0.
+        let mut message = Message { msg_type: MessageType::MsgSnapshot, ..Message::default() };
+        let snapshot = message.mut_snapshot();
+        snapshot.set_data(crate::SnapshotData { state: base.state, files: Vec::new() }.encode());
+        let metadata = snapshot.mut_metadata();
+        metadata.index = base.index;
+        metadata.term = base.term;
+        metadata.set_conf_state(conf::to_raft(&base.conf));
+        conf::is_valid(&base.conf).then_some(Self { shard, from: to, to, message })
+    }
+
+    pub(crate) fn is_adopted(&self) -> bool {
+        self.message.term == 0
+    }
+
+    /// Whether the message is part of an election.
+    pub fn is_about_votes(&self) -> bool {
+        use MessageType as M;
+        matches!(
+            self.message.msg_type,
+            M::MsgRequestVote
+                | M::MsgRequestVoteResponse
+                | M::MsgRequestPreVote
+                | M::MsgRequestPreVoteResponse
+                | M::MsgTimeoutNow
+        )
+    }
+
     /// The sender's term.
     pub fn term(&self) -> u64 {
         self.message.term

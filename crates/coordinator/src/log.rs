@@ -170,6 +170,8 @@ impl GroupLog {
             (_, Ok(Answer::Pulled { from, batches, .. })) => {
                 self.next = self.next.max(from);
                 for batch in &batches {
+                    // A loss leaves a hole.
+                    self.next = self.next.max(batch.base_offset);
                     entries.extend(self.committed(batch)?);
                 }
             }
@@ -196,6 +198,9 @@ impl GroupLog {
         };
         let batch = Batch::parse(stored.batch.clone())
             .map_err(|error| unreadable(stored.base_offset, error.to_string()))?;
+        if self.next >= self.end {
+            self.next = self.next.max(stored.base_offset);
+        }
         self.end = self.end.max(stored.base_offset + u64::from(batch.records_count()));
         let mut entries = Vec::new();
         for (offset, record) in (stored.base_offset..).zip(batch.each_record()) {

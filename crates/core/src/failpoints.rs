@@ -197,11 +197,37 @@ pub enum Failpoint {
     IdleLogIgnored,
     /// A batch counts as stored, although its sequence belongs to an earlier transaction.
     ReusedSequenceAccepted,
+    /// A peer ignores that others have seen more of its log than it has.
+    OldDiskTrusted,
+    /// A replica that differs from the majority stays.
+    ForkIgnored,
+    /// Replicas compare their entries, but not their states.
+    StateNotChecked,
+    /// A replica keeps its records under a snapshot of another history.
+    ForkedSnapshotAccepted,
+    /// A replica that is replaced does not report the messages that only it had.
+    LossNotReported,
+    /// A loss leaves no hole.
+    LostOffsetsReused,
+    /// An accepted loss also drops the readable entries behind the lost one.
+    EntriesAfterLossDropped,
+    /// The repair of a log ignores read replicas.
+    ReadReplicasNotAsked,
+    /// Copies that are damaged in different places count as lost.
+    CopiesNotCombined,
+    /// After a gap in the log, no shard knows its end.
+    ShardEndsIgnored,
+    /// An untrusted replica serves reads.
+    UntrustedEndStated,
+    /// A replica on a full disk keeps deleted records until it applies their deletion.
+    FullDiskKeepsDeleted,
+    /// A checkpoint lacks the records of an open transaction, whether it aborts or commits.
+    OpenRecordsNotArchived,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 95] = [
+    pub const ALL: [Self; 108] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -297,6 +323,19 @@ impl Failpoint {
         Self::PausesUnbounded,
         Self::IdleLogIgnored,
         Self::ReusedSequenceAccepted,
+        Self::OldDiskTrusted,
+        Self::ForkIgnored,
+        Self::StateNotChecked,
+        Self::ForkedSnapshotAccepted,
+        Self::LossNotReported,
+        Self::LostOffsetsReused,
+        Self::EntriesAfterLossDropped,
+        Self::ReadReplicasNotAsked,
+        Self::CopiesNotCombined,
+        Self::ShardEndsIgnored,
+        Self::UntrustedEndStated,
+        Self::FullDiskKeepsDeleted,
+        Self::OpenRecordsNotArchived,
     ];
 }
 

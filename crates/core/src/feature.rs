@@ -72,7 +72,16 @@ pub const SECTIONS: u32 = 4;
 /// The metadata has an [`ArchiveState`](crate::archive::ArchiveState), and peers write checkpoints to object storage.
 pub const ARCHIVE: u32 = 4;
 
+/// Peers store how far they have seen each other's logs, and notice a disk that went back.
+pub const LOG_MARKS: u32 = 5;
+
+/// The state of each shard has a [`History`](crate::history::History), which replicas compare.
+pub const HISTORIES: u32 = 5;
+
+/// Peers combine damaged copies. A loss leaves holes, and a [`LossRecord`](crate::meta::LossRecord) in the metadata.
+pub const LOSSES: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.
-pub const NEWEST: u32 = MESSAGE_COUNTS;
+pub const NEWEST: u32 = LOG_MARKS;

@@ -13,6 +13,7 @@ pub mod cube;
 pub mod ends;
 pub mod failpoints;
 pub mod feature;
+pub mod history;
 pub mod ids;
 pub mod key;
 pub mod limits;

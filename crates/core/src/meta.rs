@@ -7,6 +7,7 @@ mod archived;
 mod balancing;
 pub mod change;
 pub mod command;
+mod losses;
 mod placement;
 pub mod rebalancer;
 pub mod settings;
@@ -25,6 +26,7 @@ use crate::archive::ArchiveState;
 use crate::consumer_group::ConsumerGroup;
 use crate::cube::Cube;
 use crate::feature;
+use crate::history::History;
 use crate::ids::{
     ClusterId, ConsumerGroupId, Incarnation, NodeId, ReplicaId, ShardId, Slot, TopicId, Vertex,
 };
@@ -37,6 +39,7 @@ pub use annotations::Annotations;
 pub use balancing::{BalancingState, LoadKind, LoadMove, LoadStep};
 pub use change::{Change, ChangeError, Changed, MemberAddresses, NewMember};
 pub use command::MetaCommand;
+pub use losses::{LossCause, LossChange, LossRecord, LostRange};
 pub use placement::{Placement, Replica};
 pub use settings::{StoredSettings, TopicUpdate, TypedSettings};
 
@@ -164,6 +167,10 @@ pub struct Meta {
     pub accounts: Arc<Accounts>,
     /// The archive in object storage.
     pub archive: Arc<ArchiveState>,
+    /// What recoveries have lost, oldest first.
+    pub loss_records: Arc<Vec<LossRecord>>,
+    /// See [`Meta::apply_entry`].
+    pub history: History,
     topics: TopicMap<Name>,
     by_id: TopicMap<TopicId>,
     /// Topics without annotations are omitted.
@@ -282,6 +289,8 @@ pub fn genesis(
         access: Arc::default(),
         accounts: Arc::default(),
         archive: Arc::default(),
+        loss_records: Arc::default(),
+        history: History::default(),
         topics: TopicMap::new_sync(),
         by_id: TopicMap::new_sync(),
         annotations: SnapshotMap::new_sync(),

@@ -34,6 +34,7 @@
 //!
 //! Version 3 is what a compaction leaves of a batch, see `sparse.rs`.
 
+mod damaged;
 mod exact;
 pub mod kafka;
 mod parts;
@@ -50,6 +51,7 @@ use crate::failpoints::{self, Failpoint};
 use crate::ids::ProducerId;
 use crate::{feature, limits};
 
+pub use self::damaged::{BATCH_OFFSETS_MAX, offsets_of_damaged};
 use self::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, RecordReader};
 use self::plain::{read_record, skip_record, write_record};
 pub use self::sparse::{is_sparse, messages_count};

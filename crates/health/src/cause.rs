@@ -141,6 +141,42 @@ pub const MESSAGES_LOST: FindingCause = FindingCause {
     next_step: "run `hcube doctor` with the administration token",
 };
 
+pub const LOG_BEHIND: FindingCause = FindingCause {
+    name: "log-behind",
+    check: "data",
+    level: FindingLevel::Warning,
+    runbook: "hypercubelogbehind",
+    effect: "These replicas serve nobody until they have caught up. A slot without a leader waits for all its voters.",
+    next_step: "start all peers",
+};
+
+pub const REPLICAS_DIFFER: FindingCause = FindingCause {
+    name: "replicas-differ",
+    check: "data",
+    level: FindingLevel::Critical,
+    runbook: "hypercubereplicasdiffer",
+    effect: "These replicas serve nobody. Those that differ from the majority are replaced.",
+    next_step: "start all peers, and run `hcube cluster scrub`",
+};
+
+pub const REPLICA_REPLACED: FindingCause = FindingCause {
+    name: "replica-replaced",
+    check: "data",
+    level: FindingLevel::Warning,
+    runbook: "hypercubereplicasdiffer",
+    effect: "Nothing is lost, but its readers may have got wrong answers. The cause is bad memory, or a bug.",
+    next_step: "see the logs of the peers; then run `hcube cluster scrub --accept-data-loss`",
+};
+
+pub const DATA_LOST: FindingCause = FindingCause {
+    name: "data-lost",
+    check: "data",
+    level: FindingLevel::Warning,
+    runbook: "hypercubedatalost",
+    effect: "All slots work, and their replicas agree. Acknowledged messages may be missing.",
+    next_step: "`hcube cluster scrub` lists the offsets; with --accept-data-loss, it ends this report",
+};
+
 pub const LOG_LOST: FindingCause = FindingCause {
     name: "log-lost",
     check: "data",

@@ -63,8 +63,11 @@ fn damage(peer: &Label, data: &DataFacts) -> Option<HealthFinding> {
     let (cause, what) = if data.stuck_replicas > 0 {
         (
             cause::LOG_LOST,
-            format!("a damaged log that no peer can restore for {} of its replicas", data.stuck_replicas),
+            format!("a log that no peer can restore for {} of its replicas", data.stuck_replicas),
         )
+    } else if data.untrusted_replicas > 0 && data.damaged == 0 {
+        let disk = if data.went_back { "a disk that went back in time" } else { "an incomplete log" };
+        (cause::LOG_BEHIND, format!("{disk}, so {} of its replicas cannot vote yet", data.untrusted_replicas))
     } else if data.untrusted_replicas > 0 {
         (
             cause::DAMAGE,

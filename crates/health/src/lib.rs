@@ -6,6 +6,7 @@ mod archive;
 pub mod cause;
 mod disks;
 mod links;
+mod losses;
 mod report;
 mod slots;
 #[cfg(test)]
@@ -20,7 +21,7 @@ use hcube_api::label::Label;
 use hcube_core::feature;
 
 pub use archive::assess_archive;
-pub use report::{DataFacts, DiskFacts, LinkFact, LostOffsets, PeerFacts, ReportedFacts};
+pub use report::{DataFacts, DiskFacts, LinkFact, LossFacts, LostOffsets, PeerFacts, ReportedFacts};
 
 /// The same as in the alert `HypercubeClockOff`.
 const CLOCK_OFFSET_SECONDS_MAX: u64 = 10;
@@ -33,6 +34,7 @@ pub fn assess(cluster: &Cluster, reports: &ReportedFacts, archive: &ArchiveOverv
     health.reporting = reports.keys().cloned().collect();
     links::check(cluster, reports, &mut health.findings);
     disks::check(reports, &mut health.findings);
+    losses::check(reports, &mut health.findings);
     check_clocks(reports, &mut health.findings);
     slots::check(cluster, reports, &mut health);
     health.findings.extend(assess_archive(archive));

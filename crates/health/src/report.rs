@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use hcube_api::label::Label;
+use hcube_core::ids::Slot;
+use hcube_core::meta::LossCause;
 
 /// The peers that have responded.
 pub type ReportedFacts = BTreeMap<Label, PeerFacts>;
@@ -50,12 +52,27 @@ pub struct DataFacts {
     pub damaged: u64,
     /// Replicas that do not vote until their log is restored.
     pub untrusted_replicas: u64,
-    /// Those of them whose slot has too few good logs for a repair.
+    /// Replicas whose slot has too few good logs for a repair.
     pub stuck_replicas: u64,
     /// Damaged files that were repaired since the peer has started.
     pub repaired: u64,
     pub lost: Vec<LostOffsets>,
     pub scrub_overdue_ms: u64,
+    /// Replicas that differ from those of other peers.
+    pub differing_replicas: u64,
+    /// Whether the peer has noticed since its start that its disk went back in time.
+    pub went_back: bool,
+    /// The losses in its metadata that no administrator has accepted.
+    pub losses: Vec<LossFacts>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LossFacts {
+    pub cause: LossCause,
+    /// `None` for the metadata.
+    pub slot: Option<Slot>,
+    /// Only those that the client may see.
+    pub topics: Vec<String>,
 }
 
 /// Offsets of which no replica has a good copy.

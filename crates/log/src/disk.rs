@@ -50,6 +50,11 @@ pub trait Disk: Clone + fmt::Debug + Send + Sync + 'static {
     fn total_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Changes whenever writes may have been lost that were not synced, if the system can report that.
+    fn boot_id(&self) -> Option<u128> {
+        None
+    }
 }
 
 /// Whether an operation failed because the disk is full, or the user's quota used up. There may be space later.

@@ -44,6 +44,8 @@ pub(crate) enum FrameKind {
     Destroy = 5,
     /// Segments below the number in the index are not needed any more. No payload.
     LowWatermark = 6,
+    /// The note of the peer as payload. From [`hcube_core::feature::LOG_MARKS`] on.
+    Note = 7,
 }
 
 /// On a base: keep the entries above it.
@@ -52,12 +54,22 @@ pub(crate) const KEEP_TAIL: u8 = 1;
 pub(crate) const CREATE: u8 = 2;
 /// On a base: a copy made to reclaim a segment. On a destroy frame: only a tombstone.
 pub(crate) const COPY: u8 = 4;
+/// On a base: replaces all earlier frames of the shard, and marks it as untrusted. From [`hcube_core::feature::HISTORIES`] on.
+pub(crate) const RESET: u8 = 8;
 
 impl FrameKind {
     fn from_u8(raw: u8) -> Option<Self> {
-        [Self::Frontier, Self::Entry, Self::HardState, Self::Base, Self::Destroy, Self::LowWatermark]
-            .into_iter()
-            .find(|kind| *kind as u8 == raw)
+        [
+            Self::Frontier,
+            Self::Entry,
+            Self::HardState,
+            Self::Base,
+            Self::Destroy,
+            Self::LowWatermark,
+            Self::Note,
+        ]
+        .into_iter()
+        .find(|kind| *kind as u8 == raw)
     }
 }
 
@@ -161,6 +173,11 @@ fn field<const N: usize>(raw: &[u8; FRAME_HEADER_BYTES], at: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&raw[at..at + N]);
     field
+}
+
+/// The header CRC and the frame CRC, as they are stored.
+pub(crate) fn checksums(raw: &[u8; FRAME_HEADER_BYTES]) -> (u32, u32) {
+    (u32::from_le_bytes(field(raw, 32)), u32::from_le_bytes(field(raw, 36)))
 }
 
 /// The result of parsing a frame.

@@ -9,6 +9,7 @@
 //! - [`identity`] binds a disk to one incarnation of a node.
 
 pub mod buffers;
+mod damaged_copy;
 pub mod disk;
 mod end_mark;
 mod error;
@@ -21,9 +22,11 @@ mod recovery;
 mod scan;
 pub mod schedule;
 mod segment;
+mod shard_ends;
 pub mod small_file;
 pub mod sorted;
 
+pub use crate::damaged_copy::{DamagedEntry, combine_copies};
 pub use crate::error::{OpenError, SyncError, WriteError};
 pub use crate::log::{Config, Log, PreallocatedSegment, Preallocation, Stats};
 pub use crate::ops::{Base, Entry, HardState, LogPosition, Op};

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hcube_core::ids::{ReplicaId, ShardId};
 use parking_lot::Mutex;
 
@@ -11,8 +12,10 @@ use crate::error::{SyncError, WriteError};
 use crate::ops::{LogPosition, Op};
 use crate::reader::{LogReader, SegmentFiles};
 use crate::recovery::SegmentPosition;
-use crate::{end_mark, segment};
+use crate::segment;
+use crate::shard_ends::ShardEndFiles;
 
+mod ends;
 mod open;
 mod preallocate;
 mod reclaim;
@@ -99,6 +102,13 @@ pub struct Log<D: Disk> {
     tombstones: BTreeMap<(ShardId, ReplicaId), u64>,
     /// The scan has found damage. The first write must mark or destroy the affected replicas.
     has_unmarked_damage: bool,
+    /// The untrusted replicas that do not keep segments from being reclaimed.
+    without_salvage: BTreeSet<ShardId>,
+    /// With the segment of its frame.
+    note: Option<(Bytes, u64)>,
+    shard_ends: ShardEndFiles,
+    /// Calls of [`Log::mark_end`] since the log has grown.
+    idle_marks: u32,
     /// The position in the end mark, from the first [`Log::mark_end`] on.
     marked_end: Option<SegmentPosition>,
     /// A copy of `durable` for the readers.
@@ -159,17 +169,6 @@ impl<D: Disk> Log<D> {
             self.mark_end();
         }
         Ok(())
-    }
-
-    /// Stores outside of the segments how far the log is durable, so that the loss of its end is noticed. Call it a few times a second.
-    pub fn mark_end(&mut self) {
-        // A segment without a frame is not part of the log yet.
-        if self.marked_end != Some(self.durable) && self.durable.offset > segment::HEADER_BYTES {
-            let is_new_segment = self.marked_end.is_none_or(|marked| marked.segment != self.durable.segment);
-            // The log works without the mark, and its own writes report a disk that fails.
-            let _optional = end_mark::store(&self.disk, self.salt, self.durable, is_new_segment);
-            self.marked_end = Some(self.durable);
-        }
     }
 
     /// Fails if a segment was deleted, moved or replaced, alone or with the data directory.

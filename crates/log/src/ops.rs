@@ -31,8 +31,18 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// The vote of a replica that may have forgotten votes or entries. No segment is reclaimed while a replica has it.
+    /// The vote of a replica that may have forgotten votes or entries. No segment is reclaimed while a replica has it, unless
+    /// after [`Op::DropSalvage`].
     pub const UNTRUSTED: u64 = u64::MAX;
+
+    /// The hard state after an [`Op::Reset`].
+    pub(crate) fn after_reset(before: Option<Self>, base: &Base) -> Self {
+        Self {
+            term: before.map_or(0, |before| before.term).max(base.term),
+            vote: Self::UNTRUSTED,
+            commit: base.index,
+        }
+    }
 }
 
 /// The position of an entry's data in the log. Valid until its segment is reclaimed.
@@ -85,14 +95,24 @@ pub enum Op {
     ///
     /// Destroying a replica that does not exist only leaves the tombstone.
     Destroy { shard: ShardId, replica: ReplicaId },
+    /// Replaces all that the log has of a shard with this base, of any index. The replica is then [untrusted](HardState::UNTRUSTED).
+    Reset { shard: ShardId, replica: ReplicaId, base: Base },
+    /// Allows to reclaim segments although this replica is untrusted, until the log is opened again. Writes nothing.
+    DropSalvage(ShardId),
+    /// Replaces the note of the peer, which is opaque to the log.
+    Note(Bytes),
 }
 
 impl Op {
+    /// A note counts for the metadata shard.
     pub fn shard(&self) -> ShardId {
         match self {
+            Self::Note(_) => ShardId::META,
             Self::Append { shard, .. }
             | Self::HardState { shard, .. }
             | Self::Base { shard, .. }
+            | Self::Reset { shard, .. }
+            | Self::DropSalvage(shard)
             | Self::Destroy { shard, .. } => *shard,
         }
     }

@@ -8,7 +8,8 @@ use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, RwLock};
 
 use crate::buffers::BUFFERS;
-use crate::disk::{Disk, File};
+use crate::damaged_copy::DamagedEntry;
+use crate::disk::{Disk, File, read_or_zeros};
 use crate::frame::{self, FRAME_HEADER_BYTES, Parsed, Salt};
 use crate::ops::LogPosition;
 use crate::recovery::SegmentPosition;
@@ -50,6 +51,16 @@ impl<D: Disk> LogReader<D> {
         newest.is_some_and(|(number, file)| {
             disk.leads_to(&crate::segment::path(number), &file).unwrap_or(false)
         })
+    }
+
+    /// Reads the data at a position as they are, with zeros for blocks that cannot be read.
+    pub fn read_damaged(&self, position: LogPosition) -> Option<DamagedEntry> {
+        let file = self.files.read().get(&position.segment).cloned()?;
+        let offset = u64::from(position.offset).checked_sub(FRAME_HEADER_BYTES as u64)?;
+        let mut raw = vec![0; FRAME_HEADER_BYTES + position.length as usize];
+        read_or_zeros(&*file, &mut raw, offset).ok()?;
+        let (header_crc, frame_crc) = frame::checksums(raw.first_chunk()?);
+        Some(DamagedEntry { data: Bytes::from(raw).slice(FRAME_HEADER_BYTES..), header_crc, frame_crc })
     }
 
     /// Reads the data at a position and verifies its checksums.

@@ -17,6 +17,10 @@ pub struct Recovery {
     pub damage: Option<Damage>,
     /// The content of [`METADATA_COPY`](crate::small_file::METADATA_COPY). Only read after damage.
     pub metadata_copy: Option<bytes::Bytes>,
+    /// The last [`Op::Note`](crate::Op::Note) that can be read.
+    pub note: Option<bytes::Bytes>,
+    /// Where the log continues. All earlier writes are before it.
+    pub end: SegmentPosition,
     /// Size of the torn tail that was cut, in bytes. It was never durable.
     pub torn_bytes: u64,
     /// Bytes read during the scan.
@@ -66,6 +70,8 @@ pub struct Salvage {
     pub last: (u64, u64),
     /// The readable entries behind those of the [`RecoveredShard`], by index.
     pub spare: BTreeMap<u64, SpareEntry>,
+    /// The entries of which only the header can be read.
+    pub damaged: BTreeMap<u64, SpareEntry>,
 }
 
 /// Whether [`Salvage::term`] and [`Salvage::last`] are at least those that the replica had.
@@ -73,10 +79,10 @@ pub struct Salvage {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
 )]
 pub enum Certainty {
-    /// Much of the log is gone.
+    /// Frames are gone that may have had the newest ones.
     #[default]
     Unknown,
-    /// Yes, unless the newest frames of the shard were in the few blocks that are gone.
+    /// A guess, which only peers below [`hcube_core::feature::LOSSES`] send. It proves nothing.
     Likely,
     Exact,
 }
@@ -103,7 +109,9 @@ impl EntryLink {
 }
 
 /// A position in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct SegmentPosition {
     pub segment: u64,
     pub offset: u32,

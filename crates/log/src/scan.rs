@@ -9,6 +9,7 @@ use crate::error::OpenError;
 use crate::frame::{self, ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, FrameKind, Parsed, Salt};
 use crate::ops::LogPosition;
 use crate::recovery::SegmentPosition;
+use crate::shard_ends::ShardEnds;
 use crate::{end_mark, segment};
 
 mod partial;
@@ -69,14 +70,25 @@ struct Scan<'d, D: Disk> {
     /// The expected chain value of the next frame. There are two candidates after a frame whose own CRC is damaged.
     chain: Option<[u32; 2]>,
     lookahead: Option<Lookahead>,
+    /// Until the scan has reached their position.
+    ends: Option<ShardEnds>,
     state: ScanState,
     idle_marked: bool,
     bytes: u64,
 }
 
 /// Scans these segments in order; there must be at least one.
-pub(crate) fn scan<D: Disk>(disk: &D, log_salt: u64, numbers: &[u64]) -> Result<Scanned, OpenError> {
+pub(crate) fn scan<D: Disk>(
+    disk: &D,
+    log_salt: u64,
+    numbers: &[u64],
+    mut ends: Option<ShardEnds>,
+) -> Result<Scanned, OpenError> {
     let current = load(disk, log_salt, numbers[0])?;
+    if let Some(ends) = ends.as_mut().filter(|ends| ends.position.segment < numbers[0] && !ends.is_sealed) {
+        // The frames since then may be gone. What a replica had before its damage stays true.
+        ends.shards.retain(|_, end| end.is_salvaged);
+    }
     let mut scan = Scan {
         disk,
         log_salt,
@@ -87,6 +99,7 @@ pub(crate) fn scan<D: Disk>(disk: &D, log_salt: u64, numbers: &[u64]) -> Result<
         offset: segment::HEADER_BYTES,
         chain: None,
         lookahead: None,
+        ends,
         state: ScanState::new(),
         idle_marked: true,
     };
@@ -96,6 +109,7 @@ pub(crate) fn scan<D: Disk>(disk: &D, log_salt: u64, numbers: &[u64]) -> Result<
             break end;
         }
     };
+    scan.add_ends(None);
     if scan.state.low < numbers[0] {
         scan.state.start_is_lost();
     }
@@ -154,6 +168,7 @@ impl LoadedSegment {
 impl<D: Disk> Scan<'_, D> {
     /// Reads one frame, or handles an invalid one. Returns the end of the scan once it is reached.
     fn step(&mut self) -> Result<Option<ScanEnd>, OpenError> {
+        self.add_ends(Some(self.position()));
         match frame::parse(&self.current.raw, self.current.salt, self.offset) {
             Parsed::Valid(header, crc) if self.is_chained(&header) => {
                 self.apply_frame(&header, [crc, crc], true)?;
@@ -168,6 +183,13 @@ impl<D: Disk> Scan<'_, D> {
             }
             parsed => self.handle_invalid(parsed),
         }
+    }
+
+    /// Adds the ends of the shards, if the scan has reached their position. Returns them then.
+    fn add_ends(&mut self, reached: Option<SegmentPosition>) -> Option<ShardEnds> {
+        let ends = self.ends.take_if(|ends| reached.is_none_or(|reached| ends.position <= reached))?;
+        ends.shards.iter().for_each(|(shard, end)| self.state.add_end(*shard, end));
+        Some(ends)
     }
 
     fn is_chained(&self, header: &FrameHeader) -> bool {
@@ -263,19 +285,13 @@ impl<D: Disk> Scan<'_, D> {
 
     /// Skips frames of unknown shards.
     fn skip_gap(&mut self, from: SegmentPosition) -> Result<Option<ScanEnd>, OpenError> {
-        let rest = self.current.intact.then(|| self.current.raw.len() as u64 - u64::from(from.offset));
         self.chain = None;
         let continues = self.skip_to_next_valid()?;
-        let bytes = match (
-            frame::parse(&self.current.raw, self.current.salt, self.offset),
-            self.current.number - from.segment,
-        ) {
-            (Parsed::Valid(header, _), _) if header.chain == BROKEN_CHAIN => None,
-            (Parsed::Valid(..), 0) => Some(u64::from(self.offset - from.offset)),
-            (Parsed::Valid(..), 1) => rest.map(|rest| rest + u64::from(self.offset)),
-            _ => None,
-        };
-        self.state.gap(from, bytes.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX));
+        self.state.gap(from);
+        let reached = continues.then(|| self.position());
+        if self.add_ends(reached).is_some_and(|ends| Some(ends.position) != reached && !ends.is_sealed) {
+            self.state.hide_ends();
+        }
         Ok((!continues).then_some(ScanEnd::Damaged))
     }
 
@@ -295,7 +311,10 @@ impl<D: Disk> Scan<'_, D> {
 
     fn lookahead(&mut self) -> Result<Lookahead, OpenError> {
         let marked = end_mark::load(self.disk, self.log_salt);
-        let mut lookahead = Lookahead { durable: marked, ends: Vec::new() };
+        // A segment without a frame is not part of the log yet.
+        let described =
+            self.ends.as_ref().map(|ends| ends.position).filter(|end| end.offset > segment::HEADER_BYTES);
+        let mut lookahead = Lookahead { durable: marked.max(described), ends: Vec::new() };
         lookahead.scan_segment(&self.current, self.offset);
         let mut before = self.current.number;
         for number in &self.numbers[self.at + 1..] {

@@ -17,12 +17,14 @@ pub fn load<D: Disk>(disk: &D, path: &str) -> io::Result<Bytes> {
     let mut raw = vec![0; file.len()?.min(BYTES_MAX) as usize];
     file.evict(BYTES_MAX);
     file.read_exact_at(&mut raw, 0)?;
-    let (content, _) = raw
-        .split_last_chunk()
-        .filter(|(content, crc)| !content.is_empty() && crc32c::crc32c(content) == u32::from_le_bytes(**crc))
-        .ok_or(io::ErrorKind::InvalidData)?;
-    raw.truncate(content.len());
-    Ok(raw.into())
+    Ok(without_crc(raw.into()).ok_or(io::ErrorKind::InvalidData)?)
+}
+
+/// `None` if the checksum is wrong.
+pub(crate) fn without_crc(raw: Bytes) -> Option<Bytes> {
+    let (content, crc) = raw.split_last_chunk()?;
+    (!content.is_empty() && crc32c::crc32c(content) == u32::from_le_bytes(*crc))
+        .then(|| raw.slice_ref(content))
 }
 
 /// Replaces a file, atomically and durably. The content must not be empty.

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod acknowledged;
+mod alarms;
 pub(crate) mod clocks;
 mod committed;
 mod committed_reads;
@@ -123,6 +124,7 @@ impl Invariants {
         let Some(peer) = machine.peer().filter(|_| !self.is_suspended) else { return };
         for op in &write.ops {
             self.placement.on_write(machine, peer, op);
+            alarms::on_write(op);
             self.replicas.on_write(at, op);
             self.committed.on_write(at, op);
             self.history.iter_mut().for_each(|history| history.on_write(op));
@@ -168,6 +170,7 @@ impl Invariants {
             self.access.check(at, peer);
             self.configurations.check(&self.committed, machine, peer, &status);
             self.states.check(peer, &status);
+            alarms::check(machine, &status);
             clocks::check(peer, &status);
         }
     }

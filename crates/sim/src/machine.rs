@@ -294,6 +294,7 @@ impl Machine {
         // The batches in the simulation are small.
         let storage = Storage::new(self.disk.clone(), log.reader())
             .with_min_pinned_batch_bytes(1)
+            .with_reserved_bytes(log_config.segment_bytes)
             .with_key_map(hcube_core::key::KeyHasher::default(), KEY_MAP_BYTES);
         storage.remove_orphans(&recovery).map_err(|error| start_failure(&error))?;
         let durable = recovery.shards.iter().map(|(shard, found)| (*shard, found.hard_state)).collect();
@@ -400,7 +401,7 @@ impl Process {
         self.unsynced.extend(write.ops.iter().filter_map(|op| match op {
             Op::HardState { shard, hard_state } => Some((*shard, Some(*hard_state))),
             Op::Destroy { shard, .. } => Some((*shard, None)),
-            Op::Append { .. } | Op::Base { .. } => None,
+            Op::Append { .. } | Op::Base { .. } | Op::Reset { .. } | Op::DropSalvage(_) | Op::Note(_) => None,
         }));
         self.destroyed.extend(write.ops.iter().filter_map(|op| match op {
             Op::Destroy { replica, .. } => Some(*replica),

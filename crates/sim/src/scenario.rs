@@ -120,6 +120,7 @@ fn simulation(scenario: &Scenario, adjust: impl FnOnce(&mut SimulationConfig)) -
             slot_state_bytes_max: SLOT_STATE_BYTES_MAX,
             fetch_bytes: 4 << 10,
             retention_ticks: 10,
+            check_ticks: 40,
             scrub_interval_ms: 6_000,
             full_disk_publish_bytes: 16 << 10,
             ..Config::default()

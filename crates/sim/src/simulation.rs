@@ -120,8 +120,6 @@ pub(crate) struct Simulation {
     pub hung_disk: Option<usize>,
     /// Whether all copies of some records were damaged on purpose.
     pub expects_loss: bool,
-    /// Whether the run has a disaster, after which replicas may differ, and losses may be reported.
-    pub is_recovering: bool,
     pub store: StoreLink,
     /// The machine whose Raft messages are lost in both directions, while its requests and responses arrive.
     pub muted: Option<usize>,
@@ -161,7 +159,6 @@ impl Simulation {
             defers_actions: true,
             hung_disk: None,
             expects_loss: false,
-            is_recovering: false,
             store: StoreLink::default(),
             muted: None,
             watched: Vec::new(),
@@ -448,6 +445,9 @@ impl Simulation {
             .is_some_and(|process| process.log.is_renewing() && !process.reported_full)
         {
             self.check_full_disk(at);
+        }
+        if let Some(process) = self.machines[at].process_mut().filter(|process| process.writing.is_empty()) {
+            process.log.mark_end();
         }
         self.watch_repairs(at);
         self.handle_event(at, Event::Tick);

@@ -20,7 +20,7 @@ fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
     known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
 
-/// Some bugs of the archive hardly show in other disasters.
+/// Some bugs hardly show in other disasters.
 fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
     use Failpoint as F;
     use hcube_sim::ArchiveDisaster as D;
@@ -31,7 +31,7 @@ fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
         Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
             disaster == D::DisturbedBarriers
         }
-        _ => true,
+        _ => bug.needs_recovery().is_none_or(|needed| needed == hcube_sim::RecoveryDisaster::of_seed(seed)),
     }
 }
 
@@ -55,6 +55,8 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
         enable(bug.and_then(InjectedBug::failpoint));
         if scenario_of.needs_transactions() {
             run_transactional(&scenario).trace
+        } else if scenario_of.needs_recovery().is_some() {
+            hcube_sim::run_recovery(&scenario)
         } else if scenario_of.needs_ill_peer() {
             hcube_sim::run_with_ill_peer(&scenario)
         } else if scenario_of.needs_damage() {

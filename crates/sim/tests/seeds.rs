@@ -242,6 +242,13 @@ fn replicas_that_are_all_damaged_repair_each_other() {
 }
 
 #[test]
+fn recoveries_lose_the_least_and_name_it() {
+    let disasters = hcube_sim::RecoveryDisaster::ALL.len() as u64;
+    let runs = run_all(seeds().div_ceil(2).max(2 * disasters), hcube_sim::run_recovery);
+    println!("recovery: {} seeds", runs.len());
+}
+
+#[test]
 fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);
@@ -249,6 +256,7 @@ fn runs_are_reproducible() {
         assert_eq!(run_archived(&scenario), run_archived(&scenario));
         assert_eq!(run_compacted(&scenario), run_compacted(&scenario));
         assert_eq!(run_transactional(&scenario), run_transactional(&scenario));
+        assert_eq!(hcube_sim::run_recovery(&scenario), hcube_sim::run_recovery(&scenario));
     }
     assert_ne!(
         run(&Scenario::from_seed(0)).trace,

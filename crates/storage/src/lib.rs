@@ -104,7 +104,7 @@ impl<D: Disk> Storage<D> {
     pub fn remove_orphans(&self, recovery: &Recovery) -> io::Result<Vec<SortedFileId>> {
         let files = recovery.shards.values().flat_map(|shard| &shard.base.files);
         let mut orphans = sorted::list_orphans(&self.disk, &files.map(|file| file.id).collect())?;
-        if recovery.damage.is_some() {
+        if recovery.damage.as_ref().is_some_and(|damage| !damage.positions.is_empty()) {
             self.orphans.lock().append(&mut orphans);
         }
         self.remove(&orphans)?;
@@ -174,7 +174,15 @@ impl<D: Disk> Storage<D> {
         let Flush { file, inputs, .. } = flush;
         let merged = inputs.iter().filter(|input| matches!(input.source, BatchSource::File { .. }));
         self.check_space(merged.map(|input| input.bytes).sum())?;
-        let segments = pinned::segments_to_pin(inputs, &self.reader, self.min_pinned_batch_bytes);
+        // Without room for copies, all batches stay where they are. The flush may be the one that frees deleted records.
+        let is_tight = self
+            .check_space(inputs.iter().map(|input| input.bytes).sum::<u64>() + self.reserved_bytes)
+            .is_err();
+        let segments = if is_tight {
+            pinned::all_segments(inputs)
+        } else {
+            pinned::segments_to_pin(inputs, &self.reader, self.min_pinned_batch_bytes)
+        };
         if !segments.is_empty() {
             // Pinning needs hard links, which some file systems do not support. Then copy all batches.
             if let Ok(written) = self.write_index(*file, inputs, &segments) {

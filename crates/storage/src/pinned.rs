@@ -107,6 +107,16 @@ pub(super) fn segments_to_pin<D: Disk>(
     by_segment.into_iter().filter_map(is_worth_pinning).collect()
 }
 
+/// The log segments with any of these batches.
+pub(super) fn all_segments(inputs: &[FlushInput]) -> BTreeSet<u64> {
+    let mut segments = BTreeSet::new();
+    segments.extend(inputs.iter().filter_map(|input| match input.source {
+        BatchSource::Log { position, .. } => Some(position.segment),
+        _ => None,
+    }));
+    segments
+}
+
 /// The position of a batch in a pinned segment, from the position of its log entry. The batch is at the end of the
 /// entry. Returns `None` if the segment is not in `segments`.
 pub(super) fn batch_position(

@@ -2,7 +2,9 @@
 
 use std::io;
 
+use hcube_broker::command::{PartitionId, batch_of};
 use hcube_broker::damage::{CheckedPart, RepairEvent, RepairJob};
+use hcube_broker::request::StoredBatch;
 use hcube_broker::start::Invitation;
 use hcube_broker::{BatchSource, FlushInput};
 use hcube_core::ids::ShardId;
@@ -57,6 +59,12 @@ impl<D: Disk> Storage<D> {
                     positions.iter().map_while(|position| self.entry_at(*position, None).ok()).collect();
                 Some(RepairEvent::Entries { call, data })
             }
+            RepairJob::ReadDamagedEntry { call, position } => {
+                Some(RepairEvent::DamagedEntry { call, entry: self.reader.read_damaged(position) })
+            }
+            RepairJob::ReadDamagedBatch { call, source, partition, offset } => {
+                Some(RepairEvent::DamagedBatch { call, batch: self.damaged_batch(source, partition, offset) })
+            }
             RepairJob::LoadScrub => {
                 Some(RepairEvent::ScrubLoaded(small_file::load(&self.disk, SCRUB).unwrap_or_default()))
             }
@@ -70,6 +78,30 @@ impl<D: Disk> Storage<D> {
             RepairJob::RemoveOrphans => {
                 let _left_for_the_next_start = self.remove(&std::mem::take(&mut *self.orphans.lock()));
                 None
+            }
+        }
+    }
+
+    fn damaged_batch(
+        &self,
+        source: BatchSource,
+        (topic, partition): PartitionId,
+        offset: u64,
+    ) -> Option<StoredBatch> {
+        match source {
+            BatchSource::Memory(batch) => Some(batch),
+            BatchSource::Log { base_offset, timestamp_ms, position } => Some(StoredBatch {
+                base_offset,
+                timestamp_ms,
+                batch: batch_of(&self.reader.read_damaged(position)?.data)?,
+            }),
+            BatchSource::File { file, newest_ms, .. } => {
+                let row = self.files.open(&file).ok()?.damaged_row(topic, partition, offset)?;
+                Some(StoredBatch {
+                    base_offset: row.base_offset,
+                    timestamp_ms: row.timestamp_ms.min(newest_ms),
+                    batch: row.batch,
+                })
             }
         }
     }

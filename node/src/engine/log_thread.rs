@@ -337,8 +337,9 @@ fn report_disk_state(full: bool) {
 fn payload_bytes(op: &Op) -> u64 {
     match op {
         Op::Append { entries, .. } => entries.iter().map(|entry| entry.data.len() as u64).sum(),
-        Op::Base { base, .. } => base.state.len() as u64,
-        Op::HardState { .. } | Op::Destroy { .. } => 0,
+        Op::Base { base, .. } | Op::Reset { base, .. } => base.state.len() as u64,
+        Op::Note(note) => note.len() as u64,
+        Op::HardState { .. } | Op::Destroy { .. } | Op::DropSalvage(_) => 0,
     }
 }
 

@@ -42,10 +42,27 @@ pub(super) fn log_changes(before: &DamageReport, now: &DamageReport) {
     if now.repaired > before.repaired {
         tracing::info!(files = now.repaired - before.repaired, "damage is repaired");
     }
+    if now.recovery.old_disks > before.recovery.old_disks {
+        tracing::warn!(
+            "this disk went back in time, as one from a snapshot does; its replicas catch up before they vote or serve"
+        );
+    }
+    if now.recovery.differing_replicas > before.recovery.differing_replicas {
+        tracing::error!(
+            replicas = now.recovery.differing_replicas,
+            "replicas differ from those of other peers, and serve nobody; see `hcube cluster scrub`"
+        );
+    }
+    if now.recovery.impossible_entries > before.recovery.impossible_entries {
+        tracing::error!(
+            entries = now.recovery.impossible_entries,
+            "committed entries do not fit the state of a replica; see `hcube cluster scrub`"
+        );
+    }
     if now.stuck_replicas > before.stuck_replicas {
         tracing::error!(
             replicas = now.stuck_replicas,
-            "too many copies of a log are damaged; see `hcube cluster scrub`"
+            "too few good copies of a log are left; see `hcube cluster scrub`"
         );
     }
     for lost in now.lost.iter().filter(|lost| !before.lost.contains(lost)) {

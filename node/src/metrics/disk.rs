@@ -25,6 +25,8 @@ pub(crate) struct DiskMetrics {
     repaired: Counter,
     fetched: Counter,
     waiting: Gauge,
+    differing: Gauge,
+    old_disks: Counter,
     lost: GaugeSeries<PartitionLabels>,
     scrubbed: OptionalGauge,
 }
@@ -38,6 +40,8 @@ impl DiskMetrics {
         r.register("damage_repaired", "Damaged files that this peer has repaired", self.repaired.clone());
         r.register_with_unit("damage_fetched", "Data fetched from other replicas for repairs", Unit::Bytes, self.fetched.clone());
         r.register("damaged_files", "Damaged files that wait for their repair", self.waiting.clone());
+        r.register("differing_replicas", "Replicas of this peer that differ from those of other peers", self.differing.clone());
+        r.register("old_disks", "Times that this peer has noticed that its disk went back in time", self.old_disks.clone());
         r.register("lost_offsets", "Offsets of which no replica has a good copy, in the first 16 ranges of this peer", self.lost.clone());
         r.register_with_unit("scrub_completion_time", "When this peer last completed a check of all its files, since 1970", Unit::Seconds, self.scrubbed.clone());
     }
@@ -51,10 +55,12 @@ impl DiskMetrics {
             (&self.found, damage.found),
             (&self.repaired, damage.repaired),
             (&self.fetched, damage.fetched_bytes),
+            (&self.old_disks, damage.recovery.old_disks),
         ] {
             counter.inner().fetch_max(value, Ordering::Relaxed);
         }
         self.waiting.set(damage.waiting.cast_signed());
+        self.differing.set(damage.recovery.differing_replicas.cast_signed());
         self.scrubbed.replace(damage.scrub.completed_ms.map(|ms| ([], ms / 1000)));
         let mut lost = BTreeMap::<PartitionLabels, u64>::new();
         for records in &damage.lost {

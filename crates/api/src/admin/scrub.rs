@@ -1,12 +1,12 @@
 //! Checks of all files, and messages that no replica can read.
 
-use hcube_core::ids::{ClusterId, NodeId};
+use hcube_core::ids::{ClusterId, NodeId, Slot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::UuidSchema;
 
-/// Body of `POST /v1/scrub`. Peers check all their files from the beginning, and repair what is damaged.
+/// Body of `POST /v1/scrub`. Peers check all their files from the beginning, compare their replicas, and repair what is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -17,7 +17,8 @@ pub struct StartScrub {
     /// Only this member. By default all.
     #[schemars(with = "Option<u64>")]
     pub node_id: Option<NodeId>,
-    /// Starts no check. Instead, stuck replicas continue with the longest log that is left. Later entries are lost.
+    /// Starts no check. Instead, accepts the `losses` of the status: stuck replicas continue without what is lost, and health no longer
+    /// reports the others.
     #[serde(default)]
     pub accept_data_loss: bool,
 }
@@ -51,6 +52,9 @@ pub struct ScrubStatus {
     pub unreachable: Vec<String>,
     /// At most 16 from each peer.
     pub lost: Vec<LostMessages>,
+    /// The losses that no administrator has accepted yet. Missing from older peers.
+    #[serde(default)]
+    pub losses: Vec<SlotLoss>,
 }
 
 /// Scrub and repairs of one peer. Its write-ahead log counts as one file.
@@ -76,8 +80,11 @@ pub struct PeerScrub {
     pub repaired_files: u64,
     /// Replicas whose log is being restored.
     pub untrusted_replicas: u64,
-    /// Those of them for which the other replicas lack something too.
+    /// Replicas that cannot continue until a loss is accepted.
     pub stuck_replicas: u64,
+    /// Replicas that differ from others, and are being replaced. Missing from older peers.
+    #[serde(default)]
+    pub differing_replicas: u64,
 }
 
 /// Messages that are damaged on all replicas.
@@ -92,4 +99,39 @@ pub struct LostMessages {
     pub first_offset: u64,
     /// Offset after the last one.
     pub end_offset: u64,
+}
+
+/// What a recovery has lost in one slot, or would lose.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SlotLoss {
+    /// Identifies the loss.
+    pub id: String,
+    /// `null` for the metadata, with topics, members and access rules.
+    #[schemars(with = "Option<u16>")]
+    pub slot: Option<Slot>,
+    /// `damage`, `lost-disks`, `old-disks`, `fork` or `other-state`. Later versions may add more.
+    pub cause: String,
+    /// Whether the slot waits until the loss is accepted. Otherwise it has continued.
+    pub waiting: bool,
+    /// At most 32, the exact ones first.
+    pub ranges: Vec<LostOffsetRange>,
+    /// The number of further ranges.
+    pub unlisted_ranges: u64,
+}
+
+/// Offsets whose messages are lost.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LostOffsetRange {
+    /// Topic.
+    pub topic: String,
+    /// Partition.
+    pub partition: u16,
+    /// The first offset.
+    pub first_offset: u64,
+    /// Offset after the last one.
+    pub end_offset: u64,
+    /// Otherwise any number of these offsets may have had a message, also none.
+    pub exact: bool,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use hcube_consensus::SnapshotData;
 use hcube_core::ids::ShardId;
+use hcube_core::tree::CollectTree as _;
 use hcube_log::SortedFileId;
 
 use super::erasure::Erasure;
@@ -19,8 +20,10 @@ use crate::{Action, Flush, FlushInput, Flushed, ShardState};
 
 /// Ticks between two checks for merges.
 const MERGE_TICKS: u64 = 10;
-/// Ticks before a failed merge is retried: ten minutes. Files may be damaged, or the disk full.
+/// Ticks before a failed merge is retried: ten minutes. Files may be damaged.
 const RETRY_TICKS: u64 = 6_000;
+/// The same on a full disk, where each deleted file may make room for the next merge.
+const FULL_RETRY_TICKS: u64 = 20;
 /// With more files than this, a slot merges them even if the log waits for flushes.
 const FILES_MAX: usize = 100;
 
@@ -44,6 +47,8 @@ pub(crate) struct FlushQueue {
     /// The shard whose files a compaction reads, so that they must not be merged.
     pub compacting: Option<ShardId>,
     pub erasure: Erasure,
+    /// Whether the disk is too full for the log, or for a snapshot.
+    pub lacks_space: bool,
     /// Files to delete once the log write that drops the last reference is durable. The number of that write is `None`
     /// until it is known.
     pending_deletions: Vec<(Option<u64>, Vec<SortedFileId>)>,
@@ -192,8 +197,9 @@ impl FlushQueue {
             .replicas
             .slots
             .get(&shard)
-            .map(|replica| (replica.replica, replica.state_id))
-            .unwrap_or_default();
+            .map_or((Default::default(), cx.replicas.metadata_state_id), |replica| {
+                (replica.replica, replica.state_id)
+            });
         let file = SortedFileId { shard, replica, generation: cx.rng.next_u64() };
         self.in_progress = Some(InProgress { shard, index, state_id, file, merged: merged.clone() });
         let flush = Flush { shard, index, state, file, inputs, merged };
@@ -201,14 +207,22 @@ impl FlushQueue {
     }
 
     /// The files of a slot to merge now.
-    fn files_to_merge(&mut self, cx: &mut Context<'_>, shard: ShardId) -> BTreeSet<SortedFileId> {
+    fn files_to_merge(&mut self, cx: &Context<'_>, shard: ShardId) -> BTreeSet<SortedFileId> {
         if !self.may_merge(shard, cx.env.ticks) || self.compacting == Some(shard) {
             return BTreeSet::new();
         }
         let replica = &cx.replicas.slots[&shard];
-        let mut chosen = cx.env.config.merge.select_files(&readable_files(replica));
-        let rewrites = self.rewrites.extract_if(.., |file| file.shard == shard);
-        chosen.extend(rewrites.filter(|file| replica.files.contains_key(file)));
+        self.rewrites.retain(|file| file.shard != shard || replica.files.contains_key(file));
+        let files = readable_files(replica);
+        let rewrites = files.iter().filter(|usage| self.rewrites.contains(&usage.file.id));
+        if self.lacks_space {
+            // The least that frees anything. Files without live data go with each flush.
+            let wasteful = files.iter().filter(|usage| usage.is_wasteful()).chain(rewrites);
+            let smallest = wasteful.filter(|usage| usage.live_bytes > 0).min_by_key(|usage| usage.live_bytes);
+            return smallest.map(|usage| usage.file.id).into_iter().collect_tree();
+        }
+        let mut chosen = cx.env.config.merge.select_files(&files);
+        chosen.extend(rewrites.map(|usage| usage.file.id));
         chosen
     }
 
@@ -216,7 +230,7 @@ impl FlushQueue {
     pub fn flushed(&mut self, cx: &mut Context<'_>, shard: ShardId, result: Result<Flushed, String>) {
         let done =
             self.in_progress.take().filter(|done| done.shard == shard).expect("one flush runs at a time");
-        let is_current = shard == ShardId::META
+        let is_current = (shard == ShardId::META && cx.replicas.metadata_state_id == done.state_id)
             || cx.replicas.slots.get(&shard).is_some_and(|replica| replica.state_id == done.state_id);
         match result {
             Ok(flushed) if is_current && flushed.state.len() <= cx.env.config.base_bytes_max => {
@@ -230,10 +244,6 @@ impl FlushQueue {
             Err(_) => {
                 if !done.merged.is_empty() {
                     self.merge_after.insert(shard, cx.env.ticks + RETRY_TICKS);
-                }
-                if cx.env.disk_full {
-                    // It may be the one that frees the space of deleted records.
-                    self.changed.insert(shard);
                 }
                 cx.actions.push(Action::RemoveFiles(vec![done.file]));
             }
@@ -281,6 +291,12 @@ impl FlushQueue {
         if !cx.env.ticks.is_multiple_of(MERGE_TICKS) {
             return;
         }
+        if self.lacks_space {
+            self.changed.extend(cx.replicas.slots.keys());
+            self.merge_after
+                .values_mut()
+                .for_each(|tick| *tick = (*tick).min(cx.env.ticks + FULL_RETRY_TICKS));
+        }
         for shard in std::mem::take(&mut self.changed) {
             let Some(replica) = cx.replicas.slots.get_mut(&shard) else { continue };
             let files = replica.file_usage();
@@ -290,12 +306,8 @@ impl FlushQueue {
             // takes.
             let unused: u64 =
                 files.iter().filter(|file| file.live_bytes == 0).map(FileUsage::dead_bytes).sum();
-            let frees_much = unused > replica.state_bytes as u64 || (unused > 0 && cx.env.disk_full);
-            let may_merge = self.may_merge(shard, cx.env.ticks) && self.compacting != Some(shard);
-            if frees_much
-                || replica.has_new_chunks
-                || (may_merge && !cx.env.config.merge.select_files(&readable_files(replica)).is_empty())
-            {
+            let frees_much = unused > replica.state_bytes as u64 || (unused > 0 && self.lacks_space);
+            if frees_much || replica.has_new_chunks || !self.files_to_merge(cx, shard).is_empty() {
                 self.merges.insert(shard);
             }
         }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::history::{History, HistoryRelation};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::meta::Meta;
 
 use hcube_log::{SortedFileId, SortedFileMeta};
 
@@ -13,6 +15,7 @@ use super::staging::{IncompleteFile, MissingRecords, Staging, StagingStep};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::fetched::chunk_of;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::SlotReplica;
 use crate::request::{Answer, Error, Request};
 use crate::slot::{Chunk, ChunkLocation, SlotStateMachine};
@@ -53,7 +56,7 @@ impl Snapshots {
         }
         let Ok(data) = SnapshotData::decode(data.clone()) else { return };
         if shard == ShardId::META {
-            if hcube_core::meta::Meta::decode(data.state).is_ok() {
+            if Meta::decode(data.state).is_ok_and(|meta| !is_forked(cx, shard, &meta.history)) {
                 cx.replicas.shards.step(from, envelope);
             }
             return;
@@ -65,11 +68,13 @@ impl Snapshots {
         if self.staging.get(&shard).is_some_and(|staging| (staging.from, staging.index) == (from, index)) {
             return;
         }
-        let (Ok(state), Some(replica)) =
-            (SlotStateMachine::decode(&data.state), cx.replicas.slots.get(&shard))
+        let Some(state) =
+            SlotStateMachine::decode(&data.state).ok().filter(|state| !is_forked(cx, shard, state.history()))
         else {
             return;
         };
+        let replica = &cx.replicas.slots[&shard];
+        let is_comparable = replica.slot.history().compare(state.history()) != HistoryRelation::Unknown;
         let before = self.staging.remove(&shard);
         let requested = before.as_ref().and_then(|before| before.requested);
         let is_full = before.as_ref().is_some_and(|before| before.is_full);
@@ -92,6 +97,9 @@ impl Snapshots {
             is_full,
             requested,
         };
+        if !is_comparable {
+            staging.discard_own(&replica.slot);
+        }
         staging.find_missing(&replica.slot);
         self.staging.insert(shard, staging);
         self.advance_staging(cx, flushes, shard);
@@ -286,6 +294,19 @@ impl Snapshots {
             cx.actions.push(Action::RemoveFiles(unused));
         }
     }
+}
+
+/// Whether a snapshot has another history than the local replica. It must neither get the local records, nor hide their loss.
+fn is_forked(cx: &mut Context<'_>, shard: ShardId, offered: &History) -> bool {
+    let own = cx
+        .replicas
+        .history(cx.env, shard)
+        .filter(|_| !failpoints::is_enabled(Failpoint::ForkedSnapshotAccepted));
+    let is_forked = own.is_some_and(|own| matches!(own.compare(offered), HistoryRelation::Forked(_)));
+    if is_forked {
+        cx.notify(PeerNotice::Contradicted(shard));
+    }
+    is_forked
 }
 
 #[cfg(test)]

@@ -144,6 +144,15 @@ impl Staging {
         self.writing.iter_mut().for_each(|writing| writing.chunks.retain(|(partition, _)| *partition != id));
     }
 
+    /// Uses none of the local records.
+    pub fn discard_own(&mut self, own: &SlotStateMachine) {
+        for (id, _) in
+            own.partitions().filter(|(id, _)| !self.copies.replaced.contains(id)).collect::<Vec<_>>()
+        {
+            self.discard(id);
+        }
+    }
+
     /// Whether the snapshot lists all aborted transactions in records that are cleared below this offset.
     pub fn lists_aborted(&self, id: PartitionId, cleared: u64) -> bool {
         let Some(state) = self.state.partition(id) else { return true };

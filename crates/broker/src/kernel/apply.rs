@@ -3,8 +3,8 @@
 use hcube_consensus::{CommittedEntry, EntryKind, ReadIndex, Restored, Role};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_core::meta::Meta;
 use hcube_core::meta::command::{CommandError, Effect};
-use hcube_core::meta::{Meta, MetaCommand};
 use hcube_core::tree::CollectTree as _;
 
 use super::Kernel;
@@ -26,9 +26,9 @@ impl Kernel {
         let result = match entry.kind {
             EntryKind::Conf { version } => {
                 self.apply_conf(shard, version);
-                Ok(Answer::Done)
+                self.apply_without_command(shard, entry)
             }
-            _ if entry.data.is_empty() => Ok(Answer::Done),
+            _ if entry.data.is_empty() => self.apply_without_command(shard, entry),
             _ if shard == ShardId::META => self.apply_metadata(entry),
             _ => self.apply_slot(shard, entry),
         };
@@ -51,10 +51,25 @@ impl Kernel {
         self.configured.insert(shard);
     }
 
+    fn apply_without_command(&mut self, shard: ShardId, entry: &CommittedEntry) -> Result<Answer, Error> {
+        if let Some(replica) = self.replicas.slots.get_mut(&shard) {
+            replica.slot.apply_entry(entry.index, entry.term, None);
+        } else if !self.env.meta.history.is_empty() {
+            let _done = std::sync::Arc::make_mut(&mut self.env.meta).apply_entry(
+                entry.index,
+                entry.term,
+                &Default::default(),
+            );
+        }
+        Ok(Answer::Done)
+    }
+
     fn apply_metadata(&mut self, entry: &CommittedEntry) -> Result<Answer, Error> {
-        let command = MetaCommand::decode(entry.data.clone()).expect("the leader validated the command");
-        let deletes = matches!(command, MetaCommand::DeleteTopic { .. });
-        let outcome = std::sync::Arc::make_mut(&mut self.env.meta).apply(command);
+        let topics = self.env.meta.topic_count();
+        let outcome =
+            std::sync::Arc::make_mut(&mut self.env.meta).apply_entry(entry.index, entry.term, &entry.data);
+        let outcome = outcome.expect("the leader validated the command");
+        let deletes = self.env.meta.topic_count() < topics;
         // The leader raises the level only if every member supports it. Otherwise stop here; the next start reports the
         // error.
         let (level, known) = (self.env.meta.feature_level, self.env.config.feature_level);
@@ -85,14 +100,26 @@ impl Kernel {
     fn apply_slot(&mut self, shard: ShardId, entry: &CommittedEntry) -> Result<Answer, Error> {
         let command = SlotCommand::decode(entry.data.clone()).expect("the leader validated the command");
         let replica = self.replicas.slots.get_mut(&shard).expect("only shards with a state apply entries");
-        let applied = replica.slot.apply(entry.index, &command);
+        let applied = replica.slot.apply_entry(entry.index, entry.term, Some((&command, &entry.data)));
+        replica.has_ignored_entry &= !matches!(command, SlotCommand::Check(_));
         replica.leadership.proposals.applied(entry.index);
         if let SlotCommand::Publish { partition, base_offset, .. } = &command {
             replica.leadership.proposals.batch_applied(*partition, *base_offset);
         }
-        self.notices.push_back(PeerNotice::Applied { shard, index: entry.index, term: entry.term, command });
+        if applied == Applied::Impossible {
+            replica.has_ignored_entry = true;
+            self.replicas.impossible_entries += 1;
+        } else {
+            self.notices.push_back(PeerNotice::Applied {
+                shard,
+                index: entry.index,
+                term: entry.term,
+                command,
+            });
+        }
         match applied {
             Applied::NotOpen => Err(Error::UnknownTopic),
+            Applied::Impossible => Err(Error::OutcomeUnknown),
             Applied::Publisher(publisher) => Ok(Answer::Publisher(publisher)),
             Applied::Fenced { epoch } => Err(Error::Fenced { epoch }),
             Applied::Transaction(result) => Ok(Answer::Transaction(result?)),
@@ -146,6 +173,7 @@ impl Kernel {
         replica.state_bytes = restored.data.state.len();
 
         replica.state_id = state_id;
+        replica.has_ignored_entry = false;
         self.notices.push_back(PeerNotice::Restored { shard, unused });
     }
 

@@ -77,7 +77,9 @@ impl Context<'_> {
         if !role.leads {
             return Err(Error::NotLeader(role.leader).into());
         }
-        if !self.replicas.is_ready_leader(shard) {
+        let has_open_loss =
+            self.replicas.slots.get(&shard).is_some_and(|replica| replica.slot.has_open_loss());
+        if !self.replicas.is_ready_leader(shard) || has_open_loss {
             return Err(Blocked::Park);
         }
         Ok(())

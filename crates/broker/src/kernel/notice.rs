@@ -1,5 +1,6 @@
 //! What the kernel reports to the components.
 
+use hcube_consensus::Envelope;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::SortedFileId;
 
@@ -15,6 +16,14 @@ pub(crate) enum PeerNotice {
     /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions. Also follows the end of a hold
     /// that has delayed such work.
     Review,
+    /// A link to this node has opened.
+    Linked(NodeId),
+    /// A leader has another entry than one that the local replica has committed.
+    Contradicted(ShardId),
+    /// The kernel has ended the trust in a replica, or in all.
+    Distrusted(Option<ShardId>),
+    /// A node has sent its base to an untrusted replica without a leader.
+    BaseOffered(NodeId, Box<Envelope>),
     /// The link to this node is open, but no longer carries frames in both directions.
     Silent(NodeId),
     /// The local replica leads its shard, and has applied all entries of earlier terms.
@@ -42,7 +51,7 @@ pub(crate) enum PeerNotice {
         shard: ShardId,
         unused: Vec<SortedFileId>,
     },
-    /// Other records have replaced damaged ones of a partition.
+    /// Other records have replaced damaged ones of a partition, or deleted ones were dropped early.
     Repaired {
         shard: ShardId,
         partition: PartitionId,

@@ -4,13 +4,14 @@ use hcube_consensus::{Envelope, Trust};
 use hcube_core::conf::ConfState;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_core::meta;
-use hcube_core::meta::Placement;
+use hcube_core::meta::{LossCause, Placement};
+use hcube_core::{feature, meta};
 use hcube_log::{Base, Certainty};
 
 use super::Kernel;
 use super::notice::PeerNotice;
 use super::replicas::SlotReplica;
+use crate::command::{LostEntries, SlotCommand};
 use crate::slot::SlotStateMachine;
 use crate::start::{GENESIS_INDEX, GENESIS_TERM};
 
@@ -61,9 +62,28 @@ impl Kernel {
             ReplicaStep::ForceSoleVoter => {
                 // If the replica was never part of the configuration, this fails, and the administrator must choose
                 // another one.
-                let _refused = self.replicas.shards.force_sole_voter(shard, placement.forced_version);
+                let version = placement.forced_version;
+                let _refused = match self.lost_disks(1) {
+                    Some(lost) => {
+                        self.replicas.shards.force_sole_voter_with(shard, version, lost.encode()).map(drop)
+                    }
+                    None => self.replicas.shards.force_sole_voter(shard, version),
+                };
             }
         }
+    }
+
+    /// The entry for all that lost disks may have had, after this many losses.
+    fn lost_disks(&mut self, losses: u64) -> Option<SlotCommand> {
+        (self.env.meta.feature_level >= feature::LOSSES).then(|| {
+            SlotCommand::Lost(LostEntries {
+                id: self.rng.next_u64(),
+                cause: LossCause::LostDisks,
+                topics_version: self.env.meta.topics_version(),
+                offsets: losses * LostEntries::UNKNOWN_OFFSETS,
+                ranges: Vec::new(),
+            })
+        })
     }
 
     /// Decides what happens to the local replica of a slot after its placement has changed.
@@ -106,7 +126,13 @@ impl Kernel {
         let is_first = placement.forced_version == placement.version
             && placement.voters.iter().map(|voter| voter.id).eq([replica])
             && self.starts_empty(shard, placement.forced_version);
-        let state = SlotStateMachine::default().encode();
+        let mut slot = SlotStateMachine::default();
+        // The holes of earlier losses are forgotten too.
+        let earlier = self.env.meta.loss_records.iter().filter(|record| record.shard == shard).count();
+        if let Some(lost) = is_first.then(|| self.lost_disks(1 + earlier as u64)).flatten() {
+            slot.apply(GENESIS_INDEX, &lost);
+        }
+        let state = slot.encode();
         let base = if is_first {
             let conf = ConfState::simple(vec![replica], Vec::new());
             Base { index: GENESIS_INDEX, term: GENESIS_TERM, conf, state, ..Base::default() }
@@ -119,9 +145,7 @@ impl Kernel {
             self.replicas.shards.create(shard, replica, base, placement.nodes());
         }
         let state_id = self.replicas.next_state_id();
-        self.replicas
-            .slots
-            .insert(shard, SlotReplica::new(replica, SlotStateMachine::default(), &[], state_id));
+        self.replicas.slots.insert(shard, SlotReplica::new(replica, slot, &[], state_id));
     }
 
     /// [`Failpoint::StrayReplica`]: creates a replica on receipt of a message.
@@ -159,6 +183,8 @@ impl Kernel {
 
     /// Call it when all committed entries are applied, so that leaders continue from the newest placement.
     pub fn follow_placement(&mut self) {
+        self.reset_replicas();
+        self.write_note();
         self.reconcile_replicas();
         self.notices.extend(std::mem::take(&mut self.configured).into_iter().map(PeerNotice::Configured));
     }

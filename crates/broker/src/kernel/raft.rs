@@ -25,6 +25,9 @@ impl Kernel {
 
     /// Returns a snapshot, because its records must be fetched first.
     pub fn raft_message(&mut self, from: NodeId, envelope: Envelope) -> Option<Envelope> {
+        if !self.replicas.admits(&self.env, from, &envelope) {
+            return None;
+        }
         self.accept_newer_member(from, &envelope);
         let ticks = self.env.ticks;
         let leader = self.replicas.shards.role(envelope.shard).and_then(|role| role.leader);

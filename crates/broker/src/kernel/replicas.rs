@@ -3,10 +3,11 @@
 mod sources;
 pub(crate) mod unreadable;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_consensus::{ProposeError, Proposed, ShardMap, Shards};
+use hcube_consensus::{Envelope, ProposeError, Proposed, ShardMap, Shards, Trust};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::history::History;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::record::Batch;
 use hcube_core::tree::CollectTree as _;
@@ -17,7 +18,9 @@ use super::calls::call::CallId;
 use super::environment::Environment;
 use super::freshness::Freshness;
 use super::holds::RecordHolds;
+use super::marks::LogMarks;
 use super::proposals::Proposals;
+use super::rewind::ReplicaReset;
 use crate::command::{PartitionId, SlotCommand};
 use crate::merge::FileUsage;
 use crate::request::{Answer, ReplicaStatus};
@@ -83,6 +86,8 @@ pub(crate) struct SlotReplica {
     /// The tick at which records were last sent to a replica that catches up.
     pub records_sent_tick: Option<u64>,
     pub unreadable: UnreadableRuns,
+    /// Whether an entry since the last check did not fit the state.
+    pub has_ignored_entry: bool,
 }
 
 impl SlotReplica {
@@ -102,6 +107,7 @@ impl SlotReplica {
             has_new_chunks: false,
             records_sent_tick: None,
             unreadable: UnreadableRuns::default(),
+            has_ignored_entry: false,
         }
     }
 }
@@ -117,6 +123,14 @@ impl SlotReplica {
     }
 }
 
+#[derive(Debug)]
+pub(crate) struct Dispute {
+    /// The nodes of the replicas that differ.
+    pub opponents: BTreeSet<NodeId>,
+    /// Whether a majority is known to agree with the local replica.
+    pub is_won: bool,
+}
+
 pub(crate) struct Replicas {
     pub shards: Shards,
     pub slots: ShardMap<SlotReplica>,
@@ -126,14 +140,28 @@ pub(crate) struct Replicas {
     pub last_state_id: u64,
     /// Damaged and lost replicas that are not replaced yet.
     pub lost: Vec<(ShardId, ReplicaId)>,
-    /// What the log had lost at the start, until all replicas are trusted again.
+    /// What the log has lost, until all replicas are trusted again.
     pub damage: Option<hcube_log::Damage>,
+    pub marks: LogMarks,
+    /// Like [`SlotReplica::state_id`]. It changes when the metadata is reset.
+    pub metadata_state_id: u64,
+    /// The shards in which other replicas differ from the local one.
+    pub disputes: BTreeMap<ShardId, Dispute>,
+    /// The kernel executes them before the next write.
+    pub resets: Vec<ReplicaReset>,
+    /// Committed entries that did not fit the state of their replica.
+    pub impossible_entries: u64,
     /// Calls that wait for a log entry, by its index. The next leader may still commit it.
     pub(in crate::kernel) pending_commits: BTreeMap<ShardId, BTreeMap<u64, Vec<PendingCommit>>>,
 }
 
 impl Replicas {
-    pub fn new(shards: Shards, slots: ShardMap<SlotReplica>, lost: Vec<(ShardId, ReplicaId)>) -> Self {
+    pub fn new(
+        shards: Shards,
+        slots: ShardMap<SlotReplica>,
+        lost: Vec<(ShardId, ReplicaId)>,
+        marks: LogMarks,
+    ) -> Self {
         let last_state_id = slots.keys().len() as u64;
         Self {
             shards,
@@ -143,6 +171,37 @@ impl Replicas {
             lost,
             pending_commits: BTreeMap::new(),
             damage: None,
+            marks,
+            metadata_state_id: 0,
+            disputes: BTreeMap::new(),
+            resets: Vec::new(),
+            impossible_entries: 0,
+        }
+    }
+
+    /// Whether Raft may handle a message. It must not act on a disk that went back, or mix two histories.
+    pub fn admits(&self, env: &Environment, from: NodeId, envelope: &Envelope) -> bool {
+        (self.marks.has_heard(from) || !env.links.contains_key(&from))
+            && (self.marks.started_tick.is_some() || !envelope.is_about_votes())
+            && self.disputes.get(&envelope.shard).is_none_or(|dispute| !dispute.opponents.contains(&from))
+    }
+
+    /// Whether the local replica of a slot must not answer readers, because its state may be wrong or incomplete.
+    pub fn is_in_doubt(&self, shard: ShardId) -> bool {
+        let is_untrusted = self.shards.trust(shard) != Trust::Full && !self.is_ready_leader(shard);
+        (is_untrusted && !failpoints::is_enabled(Failpoint::UntrustedEndStated))
+            || self.disputes.get(&shard).is_some_and(|dispute| !dispute.is_won)
+            || self.slots.get(&shard).is_some_and(|replica| {
+                replica.slot.has_open_loss() || (replica.has_ignored_entry && !replica.leadership.ready)
+            })
+    }
+
+    /// `None` without a local replica.
+    pub fn history<'r>(&'r self, env: &'r Environment, shard: ShardId) -> Option<&'r History> {
+        if shard == ShardId::META {
+            Some(&env.meta.history)
+        } else {
+            Some(self.slots.get(&shard)?.slot.history())
         }
     }
 
@@ -242,6 +301,7 @@ impl Replicas {
     /// Whether the local follower will soon have new records: it is not ill, hears from its leader, and is not far behind.
     pub fn is_fresh(&self, env: &Environment, shard: ShardId) -> bool {
         env.vitals.illness().is_none()
+            && !self.is_in_doubt(shard)
             && self.slots.get(&shard).is_some_and(|replica| replica.freshness.is_fresh(env.ticks))
     }
 

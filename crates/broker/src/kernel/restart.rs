@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hcube_consensus::ShardMap;
-use hcube_consensus::Shards;
+use hcube_consensus::{CommittedEntry, EntryKind, ShardMap, Shards};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
-use hcube_core::meta::{Meta, MetaCommand};
+use hcube_core::meta::Meta;
 use hcube_core::rng::Rng;
 use hcube_log::{Certainty, Damage, HardState, LogPosition, RecoveredShard, Recovery};
 
@@ -16,9 +15,10 @@ use super::Kernel;
 use super::calls::Calls;
 use super::clock::Clocks;
 use super::environment::Environment;
+use super::marks::LogMarks;
 use super::notice::PeerNotice;
 use super::replicas::{Replicas, SlotReplica};
-use crate::command::SlotCommand;
+
 use crate::slot::SlotStateMachine;
 use crate::start::{Invitation, Replay, StartError};
 use crate::{Config, Now, start};
@@ -101,7 +101,7 @@ impl Kernel {
                 is_shutting_down: false,
                 disk_space: None,
             },
-            replicas: Replicas::new(shards, slots, lost_replicas),
+            replicas: Replicas::new(shards, slots, lost_replicas, LogMarks::new(recovery, rng.next_u64())),
             calls: Calls::new(&mut rng),
             rng,
             actions: Vec::new(),
@@ -113,6 +113,7 @@ impl Kernel {
             configured: BTreeSet::new(),
         };
         kernel.replicas.damage = damage;
+        kernel.replicas.marks.review_start(0, || kernel.env.mates());
         // The last committed placement may not be executed yet.
         kernel.reconcile_replicas();
         Ok(kernel)
@@ -174,11 +175,14 @@ fn restore_metadata(
     let recovered = recovery.shards.get(&shard).ok_or(StartError::NoMetadata)?;
     let mut meta =
         Meta::decode(recovered.base.state.clone()).map_err(|source| StartError::State { shard, source })?;
-    for (index, data) in start::replay(shard, recovered, read)?.commands() {
-        let command =
-            MetaCommand::decode(data).map_err(|source| StartError::Entry { shard, index, source })?;
+    for CommittedEntry { index, term, kind, data } in start::replay(shard, recovered, read)?.committed {
+        let data = if kind == EntryKind::Normal { data } else { Bytes::new() };
         // The log also has rejected commands, which change nothing.
-        let _rejected = meta.apply(command);
+        let _rejected = meta.apply_entry(index, term, &data).map_err(|source| StartError::Entry {
+            shard,
+            index,
+            source,
+        })?;
     }
     Ok(meta)
 }
@@ -190,13 +194,8 @@ fn restore_slot(
 ) -> Result<SlotStateMachine, StartError> {
     let mut slot = SlotStateMachine::decode(&recovered.base.state)
         .map_err(|source| StartError::State { shard, source })?;
-    for (index, data) in replay.commands() {
-        let command =
-            SlotCommand::decode(data).map_err(|source| StartError::Entry { shard, index, source })?;
-        slot.apply(index, &command);
-    }
-    for version in replay.conf_versions() {
-        slot.apply_conf(version);
+    for entry in &replay.committed {
+        slot.replay(entry).map_err(|source| StartError::Entry { shard, index: entry.index, source })?;
     }
     Ok(slot)
 }

@@ -5,7 +5,7 @@ mod invitation;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use hcube_consensus::{EntryKind, Replayed};
+use hcube_consensus::{CommittedEntry, EntryKind, Replayed};
 use hcube_core::codec::DecodeError;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_core::meta::Meta;
@@ -87,32 +87,18 @@ pub enum StartError {
 
 /// The log entries of a shard, read at startup.
 pub(crate) struct Replay {
-    /// Index, kind and data of committed entries.
-    committed: Vec<(u64, EntryKind, Bytes)>,
+    pub committed: Vec<CommittedEntry>,
     /// Data of the entries after them, which may not be committed.
     tail: Vec<Bytes>,
 }
 
 impl Replay {
-    /// Index and data of the committed commands.
-    pub fn commands(&self) -> impl Iterator<Item = (u64, Bytes)> {
-        let is_command =
-            |(_, kind, data): &&(u64, EntryKind, Bytes)| *kind == EntryKind::Normal && !data.is_empty();
-        self.committed.iter().filter(is_command).map(|(index, _, data)| (*index, data.clone()))
-    }
-
-    /// The placement versions of committed configuration changes.
-    pub fn conf_versions(&self) -> impl Iterator<Item = u64> {
-        self.committed.iter().filter_map(|(_, kind, _)| match kind {
-            EntryKind::Conf { version } => Some(*version),
-            EntryKind::Normal => None,
-        })
-    }
-
     /// The input for the shard's Raft state machine. `base` is the index of the log's base.
     pub fn replayed(self, base: u64) -> Replayed {
         let applied = base + self.committed.len() as u64;
-        let conf = |(index, kind, data)| matches!(kind, EntryKind::Conf { .. }).then_some((index, data));
+        let conf = |CommittedEntry { index, kind, data, .. }| {
+            matches!(kind, EntryKind::Conf { .. }).then_some((index, data))
+        };
         let confs = self.committed.into_iter().filter_map(conf).collect();
         Replayed { applied, confs, tail: self.tail }
     }
@@ -138,7 +124,7 @@ pub(crate) fn replay(
                 index,
                 source,
             })?;
-            replay.committed.push((index, kind, data));
+            replay.committed.push(CommittedEntry { index, term: entry.term, kind, data });
         } else {
             replay.tail.push(data);
         }

@@ -151,6 +151,7 @@ impl Vitals {
                 slowest_sync_ms,
                 wants_padding,
                 padding: vec![0; if is_padded { PADDING_BYTES } else { 0 }],
+                marks: Default::default(),
             };
             (*node, pulse)
         })

@@ -38,6 +38,7 @@ pub(crate) fn metadata_step(cx: &Context<'_>, request: &Request) -> Result<Leade
         }
         Request::ChangeAccounts(change) => MetaCommand::Accounts(*change),
         Request::ChangeArchive(change) => MetaCommand::Archive(*change),
+        Request::ChangeLosses(change) => MetaCommand::Losses(*change),
         Request::PutGroup { topic, id, name, settings } => {
             MetaCommand::PutGroup { topic, id, name, settings }
         }

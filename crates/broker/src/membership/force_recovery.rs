@@ -1,6 +1,7 @@
 //! Forced recovery of the metadata shard with this peer as its only voter, see [`crate::recovery`].
 
 use hcube_consensus::{ProposeError, Trust};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta;
 use hcube_core::meta::{Change, ChangeError, Changed, Meta};
@@ -16,15 +17,23 @@ pub(crate) fn metadata_status(cx: &Context<'_>) -> Option<MetadataStatus> {
     let replica = cx.replicas.shards.replica(shard)?;
     let conf = cx.replicas.shards.conf(shard)?;
     let links: Vec<NodeId> = cx.env.connected_nodes().collect();
+    let has_floors = cx.env.meta.feature_level >= feature::LOSSES;
+    let floor = match cx.replicas.shards.trust(shard) {
+        Trust::Full => (0, 0),
+        Trust::Fenced { floor, .. } => floor,
+        Trust::Silent => (u64::MAX, u64::MAX),
+    };
     Some(MetadataStatus {
         replica,
         epoch: cx.env.meta.epoch,
         leader: cx.replicas.shards.role(shard).and_then(|role| role.leader),
         in_configuration: conf.contains(replica),
-        voters: match cx.replicas.shards.trust(shard) {
-            Trust::Full => [conf.voters.clone(), conf.voters_outgoing.clone()],
-            Trust::Silent | Trust::Fenced { .. } => Default::default(),
+        voters: if floor == (0, 0) || has_floors {
+            [conf.voters.clone(), conf.voters_outgoing.clone()]
+        } else {
+            Default::default()
         },
+        floor: if has_floors { floor } else { (0, 0) },
         last: (cx.replicas.shards.last_term(shard)?, cx.replicas.shards.indexes(shard)?.last),
         members: cx.env.meta.present().map(|member| member.node).collect(),
         unknown_nodes: links.iter().copied().filter(|node| cx.env.meta.predates(*node)).collect(),

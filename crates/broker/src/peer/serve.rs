@@ -54,7 +54,11 @@ impl Components {
             Request::ArchiveRound { node, .. } if *node == cx.env.node => {
                 return self.archiving.serve(cx, id);
             }
-            Request::Repair { node, .. } | Request::WitnessLog { node, .. } if *node == cx.env.node => {
+            Request::Repair { node, .. }
+            | Request::WitnessLog { node, .. }
+            | Request::FetchDamaged { node, .. }
+                if *node == cx.env.node =>
+            {
                 return self.repair.serve(cx, id);
             }
             Request::Pull(_) => return self.reads.pull(cx, id, shard),
@@ -156,6 +160,7 @@ impl Components {
                 shard,
                 SlotCommand::RegisterPublisher { name: name.clone(), id: *id, previous: *previous },
             )?,
+            Request::ReportLoss { lost, .. } => LeaderStep::Propose(SlotCommand::Lost((**lost).clone())),
             Request::UnregisterPublisher { name } => {
                 LeaderStep::Propose(SlotCommand::UnregisterPublisher { name: name.clone() })
             }
@@ -182,6 +187,7 @@ impl Components {
             | Request::Change(_)
             | Request::ChangeAccess(_)
             | Request::ChangeArchive(_)
+            | Request::ChangeLosses(_)
             | Request::ChangeAccounts(_) => metadata_step(cx, &call.request)?,
             Request::FetchRecords { .. }
             | Request::NodeStatus { .. }
@@ -194,6 +200,7 @@ impl Components {
             | Request::NodeLoad { .. }
             | Request::Repair { .. }
             | Request::WitnessLog { .. }
+            | Request::FetchDamaged { .. }
             | Request::ArchiveRound { .. }
             | Request::ForceMetadata { .. } => unreachable!("routed to a node"),
         }))

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use hcube_core::codec::{DecodeError, Reader, Writer, length_u32};
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::ids::{ConsumerGroupId, ProducerId, TopicId};
+use hcube_core::meta::{LossCause, LostRange};
 use hcube_core::topic::{Name, read_name};
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,42 @@ pub enum SlotCommand {
     Compact { partition: PartitionId, decision: CompactionDecision },
     /// Tag 12, from [`hcube_core::feature::TRANSACTIONS`] on. Encoded with postcard.
     Transaction(TransactionCommand),
+    /// Tag 14, from [`hcube_core::feature::HISTORIES`] on: a [check](hcube_core::history) with its random number.
+    Check(u64),
+    /// Tag 15, from [`hcube_core::feature::LOSSES`] on: stands for entries that are gone. Encoded with postcard.
+    Lost(LostEntries),
+    /// Tag 16: ends a loss, after the metadata has recorded it. Encoded with postcard.
+    Resume(Resumption),
+}
+
+/// What is known about entries that are gone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostEntries {
+    /// That of the [`LossRecord`](hcube_core::meta::LossRecord).
+    pub id: u64,
+    pub cause: LossCause,
+    /// For the partitions that they may have opened.
+    pub topics_version: u64,
+    /// How many offsets they may have assigned in any partition, beyond the ranges.
+    pub offsets: u64,
+    pub ranges: Vec<LostRange>,
+}
+
+impl LostEntries {
+    /// For entries of unknown number: half a day of 100,000 messages a second in one partition.
+    pub const UNKNOWN_OFFSETS: u64 = 4_000_000_000;
+}
+
+/// The holes that a loss leaves at the ends of partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// That of the loss.
+    pub id: u64,
+    pub topics_version: u64,
+    /// The time at the leader in milliseconds since 1970.
+    pub time_ms: u64,
+    /// Where each hole ends.
+    pub ends: Vec<(PartitionId, u64)>,
 }
 
 /// The messages among deleted offsets. The leader counts them, because replicas differ in their holes.
@@ -279,6 +316,14 @@ impl SlotCommand {
                 out.u8(12);
                 out = postcard::to_extend(command, out).expect("commands can be encoded");
             }
+            Self::Check(number) => {
+                out.u8(14);
+                out.u64(*number);
+            }
+            Self::Lost(lost) => out = postcard::to_extend(&(15u8, lost), out).expect("losses can be encoded"),
+            Self::Resume(resumption) => {
+                out = postcard::to_extend(&(16u8, resumption), out).expect("losses can be encoded")
+            }
         }
         out.into()
     }
@@ -349,6 +394,17 @@ impl SlotCommand {
                 let messages = postcard::from_bytes(&reader.rest())
                     .map_err(|_| DecodeError::Invalid("deleted messages"))?;
                 return Ok(Self::LogStart { partition, offset, messages: Some(messages) });
+            }
+            14 => Self::Check(reader.u64("check")?),
+            15 => {
+                return postcard::from_bytes(&reader.rest())
+                    .map(Self::Lost)
+                    .map_err(|_| DecodeError::Invalid("loss"));
+            }
+            16 => {
+                return postcard::from_bytes(&reader.rest())
+                    .map(Self::Resume)
+                    .map_err(|_| DecodeError::Invalid("loss"));
             }
             tag => return Err(DecodeError::Unknown { what: "slot command", value: tag.into() }),
         };

@@ -4,13 +4,16 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hcube_core::conf::ConfState;
+use hcube_core::history::History;
 use hcube_core::ids::ShardId;
+use hcube_core::meta::LossRecord;
 use hcube_log::identity::DiskIdentity;
-use hcube_log::{Certainty, EntryLink, LogPosition, SortedFileId, SortedFileMeta};
+use hcube_log::{Certainty, DamagedEntry, EntryLink, LogPosition, SortedFileId, SortedFileMeta};
 use serde::{Deserialize, Serialize};
 
-use crate::FlushInput;
 use crate::command::PartitionId;
+use crate::request::StoredBatch;
+use crate::{BatchSource, FlushInput};
 
 /// The unit of a check, in the order of a scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,6 +42,18 @@ pub enum RepairJob {
         call: u64,
         positions: Vec<LogPosition>,
     },
+    /// Reads an entry for a call, whatever its checksum says.
+    ReadDamagedEntry {
+        call: u64,
+        position: LogPosition,
+    },
+    /// The same for the batch with an offset.
+    ReadDamagedBatch {
+        call: u64,
+        source: BatchSource,
+        partition: PartitionId,
+        offset: u64,
+    },
     LoadScrub,
     StoreScrub(Bytes),
     /// Stores the copy of the metadata, and the identity if its file is damaged.
@@ -61,6 +76,14 @@ pub enum RepairEvent {
         call: u64,
         data: Vec<Bytes>,
     },
+    DamagedEntry {
+        call: u64,
+        entry: Option<DamagedEntry>,
+    },
+    DamagedBatch {
+        call: u64,
+        batch: Option<StoredBatch>,
+    },
     /// Empty without a valid file.
     ScrubLoaded(Bytes),
     /// The number of files that were damaged. `None` after an error.
@@ -82,7 +105,7 @@ pub enum RepairOrder {
     Scrub,
     /// Replace the lost records of a partition with holes.
     Skip(PartitionId),
-    /// Continue with what is left of the logs that cannot be restored.
+    /// Give up what [`RecoveryReport::previews`] lists.
     AcceptLoss,
 }
 
@@ -98,9 +121,37 @@ pub struct LogWitness {
     pub certainty: Certainty,
     /// That of its metadata.
     pub epoch: u64,
-    /// Index, term, configuration and state of the metadata, if the requester has an older epoch.
-    pub metadata: Option<(u64, u64, ConfState, Bytes)>,
+    /// Index, term, configuration and state: on request, and of the metadata if the requester has an older epoch.
+    pub base: Option<(u64, u64, ConfState, Bytes)>,
     pub entries: Vec<CopiedEntry>,
+    /// From [`hcube_core::feature::LOSSES`] on. Encoded by [`crate::frame`].
+    #[serde(skip)]
+    pub details: Option<Box<WitnessDetails>>,
+}
+
+impl LogWitness {
+    /// The index from which a request returns the base.
+    pub const BASE: u64 = 0;
+    /// The index from which it returns nothing.
+    pub const NO_ENTRIES: u64 = u64::MAX;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct WitnessDetails {
+    pub history: History,
+    pub is_trusted: bool,
+    /// Whether its disk went back, or a replica there was reset.
+    pub is_rewound: bool,
+    /// Whether a voter has not told it yet how far it has seen its log.
+    pub is_provisional: bool,
+    /// It has no entry up to this index.
+    pub base_index: u64,
+    /// The term and index of an entry that stands for all that was lost. No log needs more to be elected.
+    pub vouched: Option<(u64, u64)>,
+    /// The requested entry, if its checksum is wrong. The data of the first part are empty.
+    pub damaged: Option<(CopiedEntry, DamagedEntry)>,
+    /// The next entry that it has after that one, without its data.
+    pub next_readable: Option<CopiedEntry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +180,22 @@ pub struct DamageReport {
     /// Only the first ones.
     pub lost: Vec<LostRecords>,
     pub scrub: ScrubReport,
+    /// Empty below [`hcube_core::feature::LOSSES`]. Encoded by [`crate::frame`].
+    #[serde(skip)]
+    pub recovery: RecoveryReport,
+}
+
+/// What is wrong with a peer although its checksums are right, and what a repair cannot restore.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RecoveryReport {
+    /// How often the peer has noticed that its disk went back.
+    pub old_disks: u64,
+    /// Replicas that differ from others, until they are replaced and the metadata has a record of that.
+    pub differing_replicas: u64,
+    /// Committed entries that did not fit the state of their replica.
+    pub impossible_entries: u64,
+    /// What [`RepairOrder::AcceptLoss`] would give up.
+    pub previews: Vec<LossRecord>,
 }
 
 /// Records that no replica can read.

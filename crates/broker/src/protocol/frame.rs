@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! u8 tag; 1 = Raft messages: u32 count, envelopes; 4 = cancel: u64; 5 = clock: u64;
-//! 10 = request and 11 = response: a list of sections, then the value, in postcard; 12 = pulse, in postcard
+//! 10 = request and 11 = response: a list of sections, then the value, in postcard; 12 = pulse and its marks, in postcard
 //! ```
 //!
 //! A new field of a request or an answer is `#[serde(skip)]`, and travels as a new kind of section.
@@ -17,7 +17,8 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, Vertex};
 use serde::{Deserialize, Serialize};
 
-use super::observations::Pulse;
+use super::observations::{Pulse, PulseMarks};
+use crate::damage::{RecoveryReport, WitnessDetails};
 use crate::request::{Answer, Error, Request};
 use crate::transaction::{IsolatedEnds, Isolation};
 
@@ -106,8 +107,43 @@ impl FrameFormat {
 #[derive(Serialize, Deserialize)]
 enum Section {
     Order(PublishOrder),
-    Pull { isolation: Isolation, may_lag: bool },
+    Pull {
+        isolation: Isolation,
+        may_lag: bool,
+    },
     Ends(IsolatedEnds),
+    /// This and the next two exist from [`feature::LOSSES`] on.
+    Witness(Box<WitnessDetails>),
+    Recovery(RecoveryReport),
+    Floor((u64, u64)),
+}
+
+impl Section {
+    fn of_answer(answer: &Answer) -> Option<Self> {
+        let of_report = |report: &RecoveryReport| {
+            (*report != RecoveryReport::default()).then(|| Self::Recovery(report.clone()))
+        };
+        match answer {
+            Answer::Witness(witness) => witness.details.clone().map(Self::Witness),
+            Answer::Damage(report) => of_report(&report.recovery),
+            Answer::NodeHealth(report) => of_report(&report.damage.recovery),
+            Answer::MetadataStatus(status) => (status.floor != (0, 0)).then_some(Self::Floor(status.floor)),
+            _ => answer.ends().map(Self::Ends),
+        }
+    }
+
+    /// `None` if it belongs to another kind of answer.
+    fn add_to(self, answer: &mut Answer) -> Option<()> {
+        match (self, answer) {
+            (Self::Ends(found), Answer::Pulled { ends, .. }) => *ends = Some(found),
+            (Self::Witness(details), Answer::Witness(witness)) => witness.details = Some(details),
+            (Self::Recovery(recovery), Answer::Damage(report)) => report.recovery = recovery,
+            (Self::Recovery(recovery), Answer::NodeHealth(report)) => report.damage.recovery = recovery,
+            (Self::Floor(floor), Answer::MetadataStatus(status)) => status.floor = floor,
+            _ => return None,
+        }
+        Some(())
+    }
 }
 
 impl Frame {
@@ -138,7 +174,8 @@ impl Frame {
             }
             Self::Request(request) => append(request, self.append_sections(request.format, out)),
             Self::Response(response) => append(response, self.append_sections(response.format, out)),
-            Self::Pulse(pulse) => append(&(12u8, pulse), out),
+            Self::Pulse(pulse) if pulse.marks == PulseMarks::default() => append(&(12u8, pulse), out),
+            Self::Pulse(pulse) => append(&(12u8, pulse, pulse.marks), out),
             Self::Cancel(id) => {
                 out.u8(4);
                 out.u64(*id);
@@ -173,7 +210,11 @@ impl Frame {
                 Ok(Self::Clock { wall_ms })
             }
             // A later version may append fields.
-            12 => Ok(Self::Pulse(take(&mut &reader.rest()[..])?)),
+            12 => {
+                let rest = &mut &reader.rest()[..];
+                let pulse = take(rest)?;
+                Ok(Self::Pulse(Pulse { marks: take(rest).unwrap_or_default(), ..pulse }))
+            }
             tag => Self::decode_call(tag, &reader.rest()),
         }
     }
@@ -188,7 +229,7 @@ impl Frame {
                 sections.push(Section::Pull { isolation: pull.isolation, may_lag: pull.may_lag });
             }
         } else if let Self::Response(ForwardedResponse { result: Ok(answer), .. }) = self {
-            sections.extend(answer.ends().map(Section::Ends));
+            sections.extend(Section::of_answer(answer));
         }
         sections
     }
@@ -203,10 +244,9 @@ impl Frame {
                 pull.isolation = isolation;
                 pull.may_lag = may_lag;
             }
-            (
-                Section::Ends(found),
-                Self::Response(ForwardedResponse { result: Ok(Answer::Pulled { ends, .. }), .. }),
-            ) => *ends = Some(found),
+            (section, Self::Response(ForwardedResponse { result: Ok(answer), .. })) => {
+                section.add_to(answer).ok_or(DecodeError::Invalid("section of an answer"))?
+            }
             _ => return Err(DecodeError::Invalid("section of a frame")),
         }
         Ok(self)
@@ -225,7 +265,7 @@ impl Frame {
                 append(&(if *may_lag { 9u8 } else { 7 }, isolation), out)
             }
             Some(Section::Ends(ends)) => append(&(8u8, ends), out),
-            None => append(&if is_request { 2u8 } else { 3 }, out),
+            _ => append(&if is_request { 2u8 } else { 3 }, out),
         }
     }
 

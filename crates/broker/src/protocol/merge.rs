@@ -42,6 +42,11 @@ impl FileUsage {
     pub fn dead_bytes(&self) -> u64 {
         self.file.batch_bytes.saturating_sub(self.live_bytes)
     }
+
+    /// Whether enough is deleted to copy the rest.
+    pub fn is_wasteful(&self) -> bool {
+        self.dead_bytes() > self.file.batch_bytes / 8
+    }
 }
 
 impl MergePolicy {
@@ -58,8 +63,7 @@ impl MergePolicy {
         if dead <= self.dead_bytes_min.max(live / 4) {
             return BTreeSet::new();
         }
-        let mut worst: Vec<&FileUsage> =
-            files.iter().filter(|file| file.dead_bytes() > file.file.batch_bytes / 8).collect();
+        let mut worst: Vec<&FileUsage> = files.iter().filter(|file| file.is_wasteful()).collect();
         worst.sort_by_key(|file| (file.live_bytes * 1000 / file.file.batch_bytes.max(1), file.file.id));
         self.limit_bytes(worst)
     }

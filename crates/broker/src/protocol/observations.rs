@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hcube_core::ids::NodeId;
+use hcube_log::SegmentPosition;
 use serde::{Deserialize, Serialize};
 
 /// Why a peer leaves its work to others. New variants go to the end.
@@ -82,4 +83,27 @@ pub struct Pulse {
     pub wants_padding: bool,
     /// Tests whether large packets arrive.
     pub padding: Vec<u8>,
+    /// Follows the other fields, unless it is empty. From [`hcube_core::feature::LOG_MARKS`] on.
+    #[serde(skip)]
+    pub marks: PulseMarks,
+}
+
+/// How far the log of a peer has been durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogMark {
+    /// Grows whenever the peer notices that its disk went back.
+    pub generation: u32,
+    /// A random number of the process that wrote it.
+    pub run: u64,
+    pub position: SegmentPosition,
+}
+
+/// What two peers know of each other's logs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PulseMarks {
+    pub own: Option<LogMark>,
+    /// The newest one of the receiver.
+    pub yours: Option<LogMark>,
+    /// The last `yours` of the receiver, which the sender has compared with its log.
+    pub checked: Option<LogMark>,
 }

@@ -21,8 +21,8 @@ pub struct MetadataStatus {
     pub leader: Option<NodeId>,
     /// Whether the configuration that it has applied includes the replica.
     pub in_configuration: bool,
-    /// The voters of that configuration, and the outgoing voters during a joint configuration. None if the replica
-    /// cannot take part in elections, because its log is damaged.
+    /// The voters of that configuration, and the outgoing voters during a joint configuration. Below
+    /// [`hcube_core::feature::LOSSES`], none instead of a `floor`.
     pub voters: [Vec<ReplicaId>; 2],
     /// Term and index of the last log entry.
     pub last: (u64, u64),
@@ -32,6 +32,9 @@ pub struct MetadataStatus {
     pub links: Vec<NodeId>,
     /// Connected nodes that are not in its member list yet.
     pub unknown_nodes: Vec<NodeId>,
+    /// Its vote goes only to a log that reaches this term and index. Encoded by [`crate::frame`].
+    #[serde(skip)]
+    pub floor: (u64, u64),
 }
 
 /// The status of each node; `None` if it did not respond.
@@ -108,12 +111,15 @@ fn is_electable(status: &MetadataStatus, responses: &BTreeMap<NodeId, &MetadataS
     let can_vote = |voter: &&ReplicaId| {
         let mut intact =
             responses.values().filter(|other| !other.in_configuration || !other.voters[0].is_empty());
-        intact.any(|other| other.replica == **voter && other.last <= status.last)
+        intact.any(|other| other.replica == **voter && other.last.max(other.floor) <= status.last)
     };
     let has_majority = |half: &Vec<ReplicaId>| half.iter().filter(can_vote).count() * 2 > half.len();
     let [voters, outgoing] = &status.voters;
     let is_voter = voters.contains(&status.replica) || outgoing.contains(&status.replica);
-    is_voter && has_majority(voters) && (outgoing.is_empty() || has_majority(outgoing))
+    is_voter
+        && status.floor <= status.last
+        && has_majority(voters)
+        && (outgoing.is_empty() || has_majority(outgoing))
 }
 
 #[cfg(test)]

@@ -20,13 +20,13 @@ use hcube_core::archive::ArchiveChange;
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::load::LoadReport;
-use hcube_core::meta::{Annotations, Change, Changed, Member, TopicUpdate};
+use hcube_core::meta::{Annotations, Change, Changed, LossChange, Member, TopicUpdate};
 use hcube_core::record::Batch;
 use hcube_core::topic::{Name, Retention};
 use serde::{Deserialize, Serialize};
 
 use self::archiving::{ArchiveCommand, ArchiveOutcome, RoundAnswer, RoundStep};
-use crate::command::{PartitionId, PreviousRegistration};
+use crate::command::{LostEntries, PartitionId, PreviousRegistration};
 use crate::damage::{DamageReport, LogWitness, RepairOrder};
 use crate::recovery::MetadataStatus;
 use crate::slot::{PartitionEnds, PublisherRegistration, Tally, TimeSpan, TransactionalIdState};
@@ -276,7 +276,7 @@ requests! {
     NodeHealth { node: NodeId } -> Box<NodeReport>,
     NodeTopics { node: NodeId } -> TopicVolumes,
     Repair { node: NodeId, order: RepairOrder } -> Box<DamageReport>,
-    /// From a replica whose log is damaged, and whose metadata has this epoch. Returns entries from an index on.
+    /// From another replica, whose metadata has this epoch. Returns entries from an index on.
     WitnessLog { node: NodeId, shard: ShardId, epoch: u64, from: u64 } -> Box<LogWitness>,
     /// Changes users, ACLs, observers or the secrets of a token.
     ChangeAccounts(Box<AccountChange>) -> answer::Access,
@@ -285,6 +285,11 @@ requests! {
     ChangeArchive(Box<ArchiveChange>) -> Changed,
     /// From an archiver.
     ArchiveRound { node: NodeId, step: RoundStep } -> RoundAnswer,
+    /// Reads the batch with an offset from a node's replica, whatever its checksum says.
+    FetchDamaged { node: NodeId, shard: ShardId, partition: PartitionId, offset: u64 } -> Option<StoredBatch>,
+    /// From a replica that was replaced, with the offsets that only it had.
+    ReportLoss { slot: Slot, lost: Box<LostEntries> } -> (),
+    ChangeLosses(Box<LossChange>) -> Changed,
 }
 
 impl Ask for Request {

@@ -81,6 +81,10 @@ pub(crate) fn pull_step(
             return Err(Error::NotLeader(None).into());
         }
         None if !has_replica => return Err(Blocked::Park),
+        Some(_) if cx.replicas.is_in_doubt(shard) => return Err(Blocked::Park),
+        None if pull.leader && cx.replicas.leads(shard) && cx.replicas.is_in_doubt(shard) => {
+            return Err(Blocked::Park);
+        }
         _ => {}
     }
     cx.env.check_exists(&pull.topic, pull.partition)?;
@@ -121,6 +125,9 @@ pub(super) fn decide(
     terms: ReadTerms,
 ) -> ReadDecision {
     use ReadDecision::{Ahead, AtEnd, Confirm, OutOfRange, Records, RedirectToLeader, Unconfirmed};
+    if cx.replicas.is_in_doubt(shard) {
+        return RedirectToLeader;
+    }
     let start = state.log_start();
     let end = state.end_for(terms.isolation);
     let leads = cx.replicas.is_ready_leader(shard);

@@ -118,10 +118,7 @@ impl PartChecks {
             unreadable.is_empty() && has_read_records && failpoints::is_enabled(Failpoint::DamagedLogKept);
         if part == DiskPart::Log && (damage.is_none() || is_ignored) {
             // Only a renewal removes what the scan has found at the start.
-            if has_read_records && self.damaged.remove(&part).is_some() {
-                self.repaired += 1;
-                cx.actions.push(Action::Repair(RepairJob::RemoveOrphans));
-            }
+            self.repaired += u64::from(has_read_records && self.damaged.remove(&part).is_some());
         } else if damage.is_some() && (part == DiskPart::Log || file_of(cx, part).is_some()) {
             self.add_damaged(part, cx.env.now);
             self.suspects.extend((!has_read_records).then_some(part));

@@ -20,13 +20,11 @@ pub(super) fn possible_voters(placement: &Placement) -> BTreeSet<NodeId> {
 /// A term and an index at or above all committed entries. `None` if a majority may have forgotten one.
 ///
 /// `witnesses` has all possible voters whose disks are not lost.
-pub(super) fn floor(placement: &Placement, witnesses: &BTreeMap<NodeId, LogWitness>) -> Option<(u64, u64)> {
+pub(super) fn floor(placement: &Placement, witnesses: &BTreeMap<NodeId, &LogWitness>) -> Option<(u64, u64)> {
     let remembers = |voters: &Vec<Replica>| {
-        // A few blocks are unlikely to have the newest entry on two disks, but may well have it on one.
-        let needed = if voters.len() == 1 { Certainty::Exact } else { Certainty::Likely };
-        let unsure = voters
-            .iter()
-            .filter(|voter| witnesses.get(&voter.node).is_none_or(|witness| witness.certainty < needed));
+        let unsure = voters.iter().filter(|voter| {
+            witnesses.get(&voter.node).is_none_or(|witness| witness.certainty < Certainty::Exact)
+        });
         2 * unsure.count() <= voters.len()
     };
     let is_known = leader(witnesses).is_some()
@@ -35,7 +33,7 @@ pub(super) fn floor(placement: &Placement, witnesses: &BTreeMap<NodeId, LogWitne
 }
 
 /// The leader of the greatest term.
-pub(super) fn leader(witnesses: &BTreeMap<NodeId, LogWitness>) -> Option<NodeId> {
+pub(super) fn leader(witnesses: &BTreeMap<NodeId, &LogWitness>) -> Option<NodeId> {
     let (node, newest) = witnesses.iter().max_by_key(|(_, witness)| (witness.term, witness.leads))?;
     newest.leads.then_some(*node)
 }

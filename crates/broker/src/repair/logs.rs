@@ -1,43 +1,57 @@
-//! Restores the replicas whose logs were damaged at the start, see [`Trust`].
+//! Restores untrusted replicas, see [`Trust`].
 //!
 //! Each asks the others for its fence. Then a leader sends what it lacks. Without a leader it takes entries from any replica, until
-//! one of them has reached the floor and can be elected.
+//! one of them has reached the floor and can be elected. If none can, one of them prepares a [bridge](super::survey).
+
+mod loss;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_consensus::Trust;
+use hcube_consensus::{Envelope, Trust};
+use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{Change, Meta};
-use hcube_log::{Base, Certainty, Entry};
+use hcube_core::tree::CollectTree as _;
+use hcube_log::{Base, Certainty, DamagedEntry, Entry};
 
+use self::loss::LossStage;
+use super::copies::combined_entry;
 use super::floor::{floor, leader, possible_voters};
 use super::witness::own_witness;
-use crate::damage::{CopiedEntry, LogWitness};
+use crate::Action;
+use crate::damage::{CopiedEntry, LogWitness, RepairJob};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::Replicas;
 use crate::request::{Answer, Error, Request};
 
 const TIMEOUT_MS: u64 = 2_000;
 /// Ticks between two requests to a node whose entries did not help.
 const RETRY_TICKS: u64 = 4;
-/// A repair is stuck after this many ticks in which all voters responded, and no log grew.
-const STUCK_TICKS: u64 = 100;
 /// After this many ticks with a leader, the others are asked again. Its snapshot may wait for records that only spare entries have.
 const LEADER_TICKS: u64 = 20;
+/// One in this many useless requests is for the base.
+const BASE_SHARE: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct LogRepairs(BTreeMap<ShardId, LogRepair>);
 
 #[derive(Debug, Default)]
 struct LogRepair {
-    /// The last response of each node. All are newer than anything that the replica has forgotten.
+    /// The last response of each node, without entries. All are newer than anything that the replica has forgotten.
     witnesses: BTreeMap<NodeId, LogWitness>,
+    /// The last damaged entry of each.
+    damaged: BTreeMap<NodeId, (CopiedEntry, DamagedEntry)>,
     /// The nodes to which a request has ended.
     asked: BTreeMap<NodeId, Asked>,
+    /// Since when all voters respond, and no log can reach the floor.
     blocked_tick: Option<u64>,
     /// Ticks with a leader.
     led_ticks: u64,
+    loss: LossStage,
+    /// See [`crate::damage::WitnessDetails::vouched`].
+    vouched: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -59,26 +73,28 @@ impl LogRepairs {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let shards = untrusted(cx.replicas);
         if shards.is_empty() {
-            cx.replicas.damage = None;
+            cx.actions.extend(cx.replicas.damage.take().map(|_| Action::Repair(RepairJob::RemoveOrphans)));
+            cx.replicas.marks.set_rewound(false);
         }
         // The kernel trusts the metadata again, together with the creation of missing replicas.
         shards
             .iter()
             .filter(|shard| **shard != ShardId::META)
             .for_each(|shard| cx.replicas.shards.review_trust(*shard));
-
         self.0.retain(|shard, _| shards.contains(shard));
         for shard in shards {
             let repair = self.0.entry(shard).or_default();
             let mut nodes = voters(cx, shard);
-            if cx.replicas.shards.role(shard).is_some_and(|role| role.leader.is_none()) {
-                repair.decide(cx, shard, &nodes);
-            } else {
+            if has_leader(cx, shard) {
                 repair.blocked_tick = None;
+                repair.loss = LossStage::default();
                 repair.led_ticks += 1;
                 if repair.led_ticks < LEADER_TICKS {
                     continue;
                 }
+            } else {
+                repair.decide(cx, shard, &nodes);
+                nodes.extend(other_replicas(cx, shard));
             }
             nodes.insert(cx.env.node);
             if shard == ShardId::META {
@@ -87,6 +103,31 @@ impl LogRepairs {
             }
             nodes.into_iter().for_each(|node| repair.ask(cx, shard, node));
         }
+        self.free_space(cx);
+    }
+
+    /// A full disk cannot keep what damage has left, and also store what the leaders send.
+    fn free_space(&self, cx: &mut Context<'_>) {
+        let is_led = |(shard, repair): (&ShardId, &LogRepair)| {
+            has_leader(cx, *shard) && repair.led_ticks >= LEADER_TICKS
+        };
+        if cx.env.disk_full
+            && cx.env.ticks.is_multiple_of(LEADER_TICKS)
+            && !self.0.is_empty()
+            && self.0.iter().all(is_led)
+        {
+            self.0.keys().for_each(|shard| cx.replicas.shards.drop_salvage(*shard));
+            cx.actions.push(Action::Repair(RepairJob::RemoveOrphans));
+        }
+    }
+
+    /// Forgets what was known about a shard, or about all.
+    pub fn begin_again(&mut self, shard: Option<ShardId>) {
+        self.0.retain(|other, _| shard.is_some_and(|shard| shard != *other));
+    }
+
+    pub fn vouched(&self, shard: ShardId) -> Option<(u64, u64)> {
+        self.0.get(&shard)?.vouched
     }
 
     pub fn answered(
@@ -97,34 +138,20 @@ impl LogRepairs {
         result: &Result<Answer, Error>,
     ) {
         let Some(repair) = self.0.get_mut(&shard) else { return };
-        let before = own_witness(cx, shard).last;
-        if let Ok(Answer::Witness(witness)) = result {
-            let mut witness = (**witness).clone();
-            cx.replicas.shards.adopt_term(shard, witness.term);
-            if let Some((index, term, conf, state)) = witness.metadata.take()
-                && shard == ShardId::META
-                && Meta::decode(state.clone()).is_ok()
-            {
-                cx.replicas.shards.adopt_base(shard, Base { index, term, conf, state, ..Base::default() });
-            }
-            let entries = std::mem::take(&mut witness.entries).into_iter();
-            cx.replicas.shards.adopt(
-                shard,
-                entries.map(|CopiedEntry { index, term, kind, link, data }| {
-                    (Entry { index, term, kind, data }, link)
-                }),
-            );
-            let last = witness.last;
-            if repair.witnesses.insert(node, witness).is_none_or(|before| before.last != last) {
-                repair.blocked_tick = None;
-            }
+        let before = log_end(cx, shard);
+        let witness = usable_witness(cx, shard, result);
+        let has_failed = witness.is_none();
+        if let Some(witness) = witness {
+            repair.take(cx, shard, node, witness);
+        } else if result.is_ok() {
+            repair.witnesses.remove(&node);
         }
         let asked = repair.asked.entry(node).or_default();
-        if own_witness(cx, shard).last == before {
+        if log_end(cx, shard) == before {
             *asked = Asked {
                 next_tick: cx.env.ticks + RETRY_TICKS,
                 useless: asked.useless.wrapping_add(1),
-                has_failed: result.is_err(),
+                has_failed,
             };
         } else {
             *asked = Asked::default();
@@ -132,29 +159,22 @@ impl LogRepairs {
             repair.ask(cx, shard, node);
         }
     }
+}
 
-    pub fn stuck(&self, tick: u64) -> impl Iterator<Item = ShardId> {
-        let is_stuck =
-            move |repair: &LogRepair| repair.blocked_tick.is_some_and(|since| since + STUCK_TICKS <= tick);
-        self.0.iter().filter(move |(_, repair)| is_stuck(repair)).map(|(shard, _)| *shard)
-    }
+/// `None` also for a replica with another history. A comparison decides which of the two stays.
+fn usable_witness(cx: &Context<'_>, shard: ShardId, result: &Result<Answer, Error>) -> Option<LogWitness> {
+    let Ok(Answer::Witness(witness)) = result else { return None };
+    let histories = cx.replicas.history(cx.env, shard).zip(witness.details.as_ref());
+    histories.is_none_or(|(own, other)| !own.compare(&other.history).differs()).then(|| (**witness).clone())
+}
 
-    /// Lowers the floors that no replica can reach to the longest log.
-    pub fn accept_loss(&self, cx: &mut Context<'_>) {
-        for shard in self.stuck(cx.env.ticks) {
-            let repair = &self.0[&shard];
-            let longest = repair.longest(&voters(cx, shard));
-            if longest.1 > 0 {
-                cx.replicas.shards.fence(shard, repair.term(), longest, None);
-            } else if let Some(placement) = cx.env.meta.placement_of(shard)
-                && cx.calls.by_origin(Origin::Report(shard)).is_none()
-            {
-                // No replica has a state, so the slot begins again.
-                let change = Change::Recover { shard, version: placement.version, survivor: None };
-                cx.call(Origin::Report(shard), Request::Change(change), TIMEOUT_MS);
-            }
-        }
-    }
+fn has_leader(cx: &Context<'_>, shard: ShardId) -> bool {
+    cx.replicas.shards.role(shard).is_none_or(|role| role.leader.is_some())
+}
+
+fn log_end(cx: &Context<'_>, shard: ShardId) -> (u64, u64) {
+    let shards = &cx.replicas.shards;
+    shards.last_term(shard).zip(shards.indexes(shard).map(|indexes| indexes.last)).unwrap_or_default()
 }
 
 fn voters(cx: &Context<'_>, shard: ShardId) -> BTreeSet<NodeId> {
@@ -164,13 +184,36 @@ fn voters(cx: &Context<'_>, shard: ShardId) -> BTreeSet<NodeId> {
     nodes
 }
 
+/// The replicas without a vote.
+fn other_replicas(cx: &Context<'_>, shard: ShardId) -> Vec<NodeId> {
+    let meta = &cx.env.meta;
+    let placement =
+        meta.placement_of(shard).filter(|_| !failpoints::is_enabled(Failpoint::ReadReplicasNotAsked));
+    placement
+        .into_iter()
+        .flat_map(|placement| &placement.learners)
+        .map(|replica| replica.node)
+        .filter(|node| !meta.is_gone(*node))
+        .collect()
+}
+
 impl LogRepair {
     fn term(&self) -> u64 {
         self.witnesses.values().map(|witness| witness.term).max().unwrap_or(0)
     }
 
-    fn longest(&self, voters: &BTreeSet<NodeId>) -> (u64, u64) {
-        voters.iter().filter_map(|node| Some(self.witnesses.get(node)?.last)).max().unwrap_or_default()
+    fn responds(&self, node: &NodeId) -> bool {
+        self.asked.get(node).is_some_and(|asked| !asked.has_failed)
+    }
+
+    /// The end of the longest log among those that can be read.
+    fn longest(&self) -> (u64, u64) {
+        self.witnesses
+            .iter()
+            .filter(|(node, _)| self.responds(node))
+            .map(|(_, witness)| witness.last)
+            .max()
+            .unwrap_or_default()
     }
 
     fn ask(&self, cx: &mut Context<'_>, shard: ShardId, node: NodeId) {
@@ -180,9 +223,51 @@ impl LogRepair {
             && cx.calls.by_origin(origin).is_none()
             && let Some(indexes) = cx.replicas.shards.indexes(shard)
         {
-            // The uncommitted entries here may differ from those of the node.
-            let from = 1 + if asked.useless.is_multiple_of(2) { indexes.last } else { indexes.commit };
+            let has_flushed = self.witnesses.get(&node).is_some_and(|witness| {
+                witness.last > log_end(cx, shard)
+                    && witness.details.as_ref().is_some_and(|details| details.base_index > indexes.commit)
+            });
+            let from = match asked.useless % BASE_SHARE {
+                2 if has_flushed && !has_leader(cx, shard) => LogWitness::BASE,
+                // The uncommitted entries here may differ from those of the node.
+                useless => 1 + if useless.is_multiple_of(2) { indexes.last } else { indexes.commit },
+            };
             cx.call(origin, Request::WitnessLog { node, shard, epoch: cx.env.meta.epoch, from }, TIMEOUT_MS);
+        }
+    }
+
+    /// Adds what a node has sent to the local log.
+    fn take(&mut self, cx: &mut Context<'_>, shard: ShardId, node: NodeId, mut witness: LogWitness) {
+        cx.replicas.shards.adopt_term(shard, witness.term);
+        if let Some(((index, term, conf, state), replica)) =
+            witness.base.take().zip(cx.replicas.shards.replica(shard))
+            && let Some(envelope) =
+                Envelope::adopted(shard, replica, Base { index, term, conf, state, ..Base::default() })
+        {
+            cx.notify(PeerNotice::BaseOffered(node, Box::new(envelope)));
+        }
+        let mut entries = std::mem::take(&mut witness.entries);
+        if let Some(copy) = witness.details.as_mut().and_then(|details| details.damaged.take()) {
+            let index = copy.0.index;
+            self.damaged.insert(node, copy);
+            entries.extend(combined_entry(self.damaged.values(), index));
+        }
+        // A full disk needs its last space to record deletions. The messages of a leader respect that.
+        let is_needed = || {
+            !has_leader(cx, shard)
+                && !witness.leads
+                && voters(cx, shard).iter().all(|node| self.asked.contains_key(node))
+                && self.witnesses.iter().all(|(node, other)| !other.leads || !self.responds(node))
+        };
+        if !cx.env.disk_full || is_needed() {
+            let entries = entries.into_iter().map(|CopiedEntry { index, term, kind, link, data }| {
+                (Entry { index, term, kind, data }, link)
+            });
+            cx.replicas.shards.adopt(shard, entries);
+        }
+        let last = witness.last;
+        if self.witnesses.insert(node, witness).is_none_or(|before| before.last != last) {
+            self.blocked_tick = None;
         }
     }
 
@@ -194,32 +279,51 @@ impl LogRepair {
         let is_exact =
             own.certainty == Certainty::Exact && voters.iter().all(|node| self.asked.contains_key(node));
         let own_floor = is_exact.then_some(own.seen);
-        self.witnesses.retain(|node, witness| voters.contains(node) || witness.epoch > own.epoch);
+        let others = other_replicas(cx, shard);
+        self.witnesses.retain(|node, witness| {
+            voters.contains(node) || others.contains(node) || witness.epoch > own.epoch
+        });
         self.witnesses.insert(cx.env.node, own);
-        let shards = &mut cx.replicas.shards;
         let knows_voters = if shard == ShardId::META {
             self.witnesses.values().all(|witness| witness.epoch <= cx.env.meta.epoch)
         } else {
-            shards.trust(ShardId::META) == Trust::Full
+            cx.replicas.shards.trust(ShardId::META) == Trust::Full
         };
-        let is_complete = knows_voters && voters.iter().all(|node| self.witnesses.contains_key(node));
-        let before = if let Trust::Fenced { floor, .. } = shards.trust(shard) { Some(floor) } else { None };
-        let lowest = [before, own_floor, floor(placement, &self.witnesses).filter(|_| is_complete)]
-            .into_iter()
-            .flatten()
-            .min();
+        let counted: BTreeMap<_, _> = self
+            .witnesses
+            .iter()
+            .filter(|(node, _)| voters.contains(node))
+            .map(|(node, witness)| (*node, witness))
+            .collect_tree();
+        let leader = leader(&counted);
+        let details = || counted.values().filter_map(|witness| witness.details.as_deref());
+        let is_complete = knows_voters
+            && counted.len() == voters.len()
+            && (leader.is_some() || details().all(|details| !details.is_provisional));
+        self.vouched = self.vouched.or(details().filter_map(|details| details.vouched).min());
+        let before = if let Trust::Fenced { floor, .. } = cx.replicas.shards.trust(shard) {
+            Some(floor)
+        } else {
+            None
+        };
+        let proven = [floor(placement, &counted), self.vouched].into_iter().flatten().filter(|_| is_complete);
+        let lowest = proven.chain(before).chain(own_floor).min();
         if let Some(floor) = lowest {
-            shards.fence(
+            cx.replicas.shards.fence(
                 shard,
                 self.term(),
                 floor,
-                leader(&self.witnesses).and_then(|node| placement.replica_on(node)),
+                leader.and_then(|node| placement.replica_on(node)),
             );
         }
         let all_respond = is_complete
-            && voters.iter().all(|node| self.asked.get(node).is_some_and(|asked| !asked.has_failed));
+            && voters.iter().all(|node| self.responds(node))
+            && others.iter().all(|node| self.asked.contains_key(node));
         // A log without a base has no entries.
-        let is_blocked = all_respond && lowest.is_none_or(|floor| self.longest(voters) < floor.max((0, 1)));
+        let is_blocked = all_respond && lowest.is_none_or(|floor| self.longest() < floor.max((0, 1)));
         self.blocked_tick = is_blocked.then(|| self.blocked_tick.unwrap_or(cx.env.ticks));
+        if cx.env.meta.feature_level >= feature::LOSSES {
+            self.advance_loss(cx, shard, voters, lowest);
+        }
     }
 }

@@ -3,16 +3,18 @@
 use std::collections::VecDeque;
 
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use super::copies::combined_batch;
 use super::fit::{Misfit, combined, marks_of};
 use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::fetched::chunk_of;
-use crate::kernel::notice::PeerNotice;
+
 use crate::kernel::replicas::unreadable::UnreadableRun;
 use crate::request::{Answer, Error, Request, StoredBatch};
 use crate::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState};
@@ -62,6 +64,8 @@ struct Refusals {
     has_misfit: bool,
     /// The first offset from which a sender has records again.
     damage_end: Option<u64>,
+    /// After all have refused: what each sender has in place of the next batch.
+    copies: Vec<Option<StoredBatch>>,
 }
 
 impl RecordRepairs {
@@ -90,7 +94,7 @@ impl RecordRepairs {
             .filter(|state| !cx.env.meta.is_topic_deleted(run.partition.0, state.opened_version()));
         let start = state.and_then(|state| Some(state.chunks().next()?.first.max(state.log_start())));
         let Some(start) = start.filter(|start| *start < run.end) else {
-            return drop_deleted(cx, shard, run.partition, run.end);
+            return cx.drop_deleted(shard, run.partition, run.end);
         };
         let is_prefix = is_prefix || run.first <= start;
         let adjacent = std::iter::successors(Some(run), |run| replica.unreadable.at(run.partition, run.end));
@@ -121,6 +125,8 @@ impl RecordRepairs {
         let Transfer { file, run, next, end, .. } = transfer;
         let partition = run.partition;
         let is_refused = transfer.refusals.count == transfer.senders.len();
+        let may_combine =
+            transfer.refusals.damage_end.is_some() && cx.env.meta.feature_level >= feature::LOSSES;
         let progress = transfer.written.filter(|_| next > run.first);
         if progress.is_some_and(|(chunk, _)| {
             next == end || is_refused || (chunk.bytes >= FILE_BYTES && !transfer.has_holes)
@@ -135,7 +141,15 @@ impl RecordRepairs {
                 end,
             };
             cx.call(Origin::Repair, request, FETCH_TIMEOUT_MS);
-        } else if !transfer.write_hole(cx) {
+        } else if let Some(&node) =
+            transfer.senders.get(transfer.refusals.copies.len()).filter(|_| may_combine)
+        {
+            cx.call(
+                Origin::Repair,
+                Request::FetchDamaged { node, shard: file.shard, partition, offset: next },
+                FETCH_TIMEOUT_MS,
+            );
+        } else if !transfer.write_combined(cx) && !transfer.write_hole(cx) {
             return transfer.postpone(cx);
         }
         self.transfer = Some(transfer);
@@ -145,9 +159,19 @@ impl RecordRepairs {
         let mut transfer = self.transfer.take().expect("a request belongs to a transfer");
         let shard = transfer.file.shard;
         let Some(own) = transfer.own(cx) else { return transfer.postpone(cx) };
+        if transfer.refusals.count == transfer.senders.len() {
+            transfer.refusals.is_uncertain |= result.is_err();
+            transfer.refusals.copies.push(if let Ok(Answer::DamagedBatch(copy)) = result {
+                copy
+            } else {
+                None
+            });
+            self.proceed(cx, transfer);
+            return self.start_next(cx);
+        }
         let (mut batches, sender) = match result {
             Ok(Answer::Pulled { log_start, .. }) if log_start >= transfer.end => {
-                drop_deleted(cx, shard, transfer.run.partition, transfer.end);
+                cx.drop_deleted(shard, transfer.run.partition, transfer.end);
                 return transfer.postpone(cx);
             }
             Ok(Answer::Pulled { batches, .. }) => (batches, None),
@@ -250,6 +274,30 @@ impl Transfer {
         });
     }
 
+    /// Writes the next batch, if its damaged copies yield it. Returns whether they did.
+    fn write_combined(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(own) = self.own(cx) else { return false };
+        let copies = self
+            .senders
+            .iter()
+            .zip(&self.refusals.copies)
+            .filter_map(|(node, copy)| Some((*node, copy.as_ref()?)));
+        let (local, others): (Vec<_>, Vec<_>) = copies.partition(|(node, _)| *node == cx.env.node);
+        // Another replica may have compacted the batch further.
+        if local.is_empty() && own.is_compacted() {
+            return false;
+        }
+        let copies: Vec<_> = local.into_iter().chain(others).map(|(_, copy)| copy).collect();
+        let batches: Vec<_> = combined_batch(&copies).into_iter().collect();
+        let Some(chunk) = chunk_of(&batches) else { return false };
+        let marks = marks_of(own, &chunk, own.compaction().marks);
+        let fits = self.check(own, &chunk, marks).is_ok();
+        if fits {
+            self.write(cx, batches, chunk, marks);
+        }
+        fits
+    }
+
     /// Writes a hole for skipped records that are still lost. Returns whether it did.
     fn write_hole(&mut self, cx: &mut Context<'_>) -> bool {
         let is_due = self.run.is_skipped
@@ -284,7 +332,7 @@ impl Transfer {
             if has_holes { marks.with_holes() } else { marks },
         );
         replica.unreadable.remove(self.run.partition, offsets);
-        chunks_changed(cx, file.id.shard, self.run.partition);
+        cx.chunks_changed(file.id.shard, self.run.partition);
         Some(())
     }
 
@@ -295,12 +343,12 @@ impl Transfer {
         let has_leader = cx.replicas.shards.role(self.file.shard).is_some_and(|role| role.leader.is_some());
         let Some(replica) = cx.replicas.slots.get_mut(&self.file.shard) else { return };
         let Some(mut run) = replica.unreadable.at(self.run.partition, self.run.first) else { return };
-        let Refusals { count, is_uncertain, has_misfit, damage_end } = self.refusals;
+        let Refusals { count, is_uncertain, has_misfit, damage_end, .. } = self.refusals;
         let is_certain = count == self.senders.len() && !is_uncertain && has_leader;
         let has_misfit = has_misfit || self.next < run.first;
         run.failures += u32::from(is_certain || has_misfit);
         if is_certain && run.failures >= if has_misfit { MISFIT_FAILURES } else { LOST_FAILURES } {
-            run.is_lost = cx.env.meta.feature_level >= hcube_core::feature::REPAIR;
+            run.is_lost = cx.env.meta.feature_level >= feature::REPAIR;
         }
         // The rest becomes a run of its own, which a sender may have.
         run.end = damage_end.filter(|end| *end > run.first).map_or(run.end, |end| end.min(run.end));
@@ -308,25 +356,6 @@ impl Transfer {
             cx.env.ticks + if run.is_lost && !run.is_skipped { LOST_RETRY_TICKS } else { RETRY_TICKS };
         replica.unreadable.replace(run);
     }
-}
-
-/// Drops the records below an offset, because their deletion is committed. This replica may not have applied it yet.
-fn drop_deleted(cx: &mut Context<'_>, shard: ShardId, partition: PartitionId, end: u64) {
-    let replica = cx.replicas.slots.get_mut(&shard).expect("it has unreadable records");
-    replica.unreadable.remove(partition, 0..end);
-    if let Some(marks) = replica.slot.partition(partition).map(|state| state.compaction().marks) {
-        replica.slot.splice(partition, 0..end, None, marks);
-        chunks_changed(cx, shard, partition);
-    }
-}
-
-fn chunks_changed(cx: &mut Context<'_>, shard: ShardId, partition: PartitionId) {
-    let state_id = cx.replicas.next_state_id();
-    let replica = cx.replicas.slots.get_mut(&shard).expect("it has the chunks");
-    replica.state_id = state_id;
-    replica.has_new_chunks = true;
-    cx.notify(PeerNotice::Repaired { shard, partition });
-    cx.retry_parked(Some(shard));
 }
 
 /// Lets holes replace the lost records of a partition, unless a last attempt finds them.

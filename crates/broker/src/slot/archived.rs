@@ -18,6 +18,7 @@ impl SlotStateMachine {
     /// Encodes a captured state as a snapshot. It lists no aborted transactions, because the archive has holes in their place.
     pub fn encode_for_archive(mut self) -> Bytes {
         self.flushed(u64::MAX, &self.files(), Some(ARCHIVE));
+        self.history = Default::default();
         for transactions in self.partitions.values_mut().filter_map(|state| state.transactions_mut()) {
             transactions.aborted = AbortedList::default();
         }

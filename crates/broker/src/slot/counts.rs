@@ -122,9 +122,7 @@ impl PartitionState {
         }
         let mut end = self.last_message_end().min(below);
         // The holes of a compaction may have been tombstones, which a reader must not miss.
-        let is_markers = |chunk: &&Chunk| {
-            chunk.holes == chunk.end - chunk.first && chunk.first >= self.compaction().decision.below
-        };
+        let is_markers = |chunk: &&Chunk| chunk.is_hole() && chunk.first >= self.compaction().decision.below;
         while end > self.log_start()
             && let Some(markers) =
                 self.chunks_from(end - 1).next().filter(|chunk| is_markers(chunk) && chunk.first < end)

@@ -24,6 +24,8 @@ pub(super) const PARTITION_BYTES: usize = 70;
 const CHUNK_BYTES: u64 = 64 << 10;
 /// In large partitions, chunks may be larger, up to 1/16 of the partition. Retention deletes whole chunks.
 const CHUNK_SHARE: u64 = 16;
+/// A hole of this many offsets stays apart from records. Estimates spread the holes of a chunk evenly.
+const WIDE_HOLE_OFFSETS: u64 = 1 << 20;
 
 /// Where a chunk is stored on this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -475,8 +477,15 @@ impl Chunk {
 
     /// Whether the next chunk directly follows this one in the same file.
     fn joins(&self, next: &Self) -> bool {
+        let is_wide_hole = |chunk: &Self| chunk.is_hole() && chunk.holes >= WIDE_HOLE_OFFSETS;
         matches!(self.location, ChunkLocation::File(_))
             && self.location == next.location
             && self.end == next.first
+            && is_wide_hole(self) == is_wide_hole(next)
+    }
+
+    /// Whether it has no record.
+    pub fn is_hole(&self) -> bool {
+        self.holes == self.end - self.first
     }
 }

@@ -9,11 +9,12 @@
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::history::History;
 use hcube_core::ids::ConsumerGroupId;
 use serde::{Deserialize, Serialize};
 
 use super::open_transactions::PartitionTransactions;
-use super::{CompactionState, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
+use super::{CompactionState, OpenLoss, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::command::PartitionId;
 
 const FORMAT: u8 = 4;
@@ -33,6 +34,10 @@ enum Section {
     DeletedHoles(PartitionId, u64),
     /// From [`hcube_core::feature::RETRY_TIMES`] on.
     FailureTimes(PartitionId, ConsumerGroupId, Vec<Option<u64>>),
+    /// From [`hcube_core::feature::HISTORIES`] on.
+    History(History),
+    /// From [`hcube_core::feature::LOSSES`] on.
+    Loss(OpenLoss),
 }
 
 impl SlotStateMachine {
@@ -59,6 +64,8 @@ impl SlotStateMachine {
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
         }
+        sections.extend((!self.history.is_empty()).then(|| Section::History(self.history.clone())));
+        sections.extend(self.loss.clone().map(Section::Loss));
         let start = if sections.is_empty() {
             Ok(Vec::new())
         } else {
@@ -121,6 +128,8 @@ impl SlotStateMachine {
                     progress.ok_or(unknown)?.set_failure_times(times);
                 }
                 Section::TransactionalIds(ids) => slot.transactional_ids = ids,
+                Section::History(history) => slot.history = history,
+                Section::Loss(loss) => slot.loss = Some(loss),
             }
         }
         slot.count_state_bytes();

@@ -13,7 +13,7 @@ use super::{Applied, SlotStateMachine};
 use crate::command::PartitionId;
 use crate::held::{self, OffsetChanges};
 use crate::transaction::{
-    IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark,
+    IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
 };
 
 impl PartitionState {
@@ -96,6 +96,36 @@ impl PartitionState {
         }
     }
 
+    /// Whether the transaction of a mark is open if it ends, and only then.
+    pub(super) fn fits(&self, mark: &TransactionMark) -> bool {
+        match mark {
+            TransactionMark::Begin(head) => !self.is_open(&head.id),
+            TransactionMark::End { id, .. } => self.is_open(id),
+        }
+    }
+
+    fn is_open(&self, id: &TransactionalId) -> bool {
+        self.open_transactions().iter().any(|open| open.head.id == *id)
+    }
+
+    pub(super) fn abort_if_open(&mut self, id: &TransactionalId) {
+        if self.is_open(id) {
+            self.used_transactions().end(id, false);
+        }
+    }
+
+    /// Appends offsets without a message, up to an end. Readers pass them as they pass the markers of transactions.
+    pub(super) fn push_hole(&mut self, end: u64, timestamp_ms: u64, index: u64) {
+        while self.next_offset() < end {
+            self.used_transactions();
+            self.push(
+                &Batch::hole(u32::try_from(end - self.next_offset()).unwrap_or(u32::MAX)),
+                timestamp_ms,
+                index,
+            );
+        }
+    }
+
     fn used_transactions(&mut self) -> &mut PartitionTransactions {
         if self.transactions().is_none() {
             self.set_transactions(PartitionTransactions {
@@ -107,11 +137,12 @@ impl PartitionState {
     }
 
     fn hold(&mut self, head: &TransactionHead, time_ms: u64, batch: &Bytes, index: u64) {
-        let transactions = self.used_transactions();
-        if transactions.open.iter().all(|open| open.head != *head) {
-            transactions.begin(head, time_ms, None);
+        if self.open_transactions().iter().all(|open| open.head != *head) {
+            // Only a loss leaves an earlier one open.
+            self.abort_if_open(&head.id);
+            self.used_transactions().begin(head, time_ms, None);
         }
-        let open = transactions.open.iter_mut().filter(|open| open.head == *head);
+        let open = self.used_transactions().open.iter_mut().filter(|open| open.head == *head);
         open.for_each(|open| held::hold(&mut open.held, batch, index));
     }
 }
@@ -164,7 +195,7 @@ impl SlotStateMachine {
                 self.change_partition(*partition, |state| state.hold(head, *time_ms, batch, index))
             }
             TransactionCommand::Discard { partition, id } => {
-                self.change_partition(*partition, |state| state.used_transactions().end(id, false))
+                self.change_partition(*partition, |state| state.abort_if_open(id))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A replica whose log was damaged. It may have forgotten votes, and entries that it has acknowledged.
+//! A replica whose log was damaged, went back in time, or was reset. It may have forgotten votes, and entries that it has acknowledged.
 //!
 //! 1. At first it is *silent*: it neither sends nor receives messages.
 //! 2. Its *fence* is a term above all in which it may have taken part, and a *floor*: a term and an index at or above all committed
@@ -14,7 +14,6 @@ use raft::{GetEntriesContext, INVALID_ID, StateRole, Storage};
 use super::Shard;
 use crate::conf::{self, ConfChange};
 use crate::entry::{CONF, entry_type};
-use crate::storage::SnapshotData;
 
 /// How far a replica can rely on its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,18 +152,28 @@ impl Shard {
         raft.raft_log.maybe_append(index - 1, previous_term, commit, &[entry]).map(drop)
     }
 
-    pub fn adopt_base(&mut self, base: Base) {
-        if !self.may_adopt() || base.index <= self.commit() || !conf::is_valid(&base.conf) {
+    /// Ends the trust of a replica that runs. Returns the hard state that marks it.
+    pub fn distrust(&mut self) -> HardState {
+        self.trust = Trust::Silent;
+        let raft = &mut self.raw.raft;
+        raft.become_follower(raft.term, INVALID_ID);
+        raft.msgs.clear();
+        self.timeout_drawn_for = None;
+        self.trust.stored(self.raw.store().hard_state())
+    }
+
+    /// The base of the log, without its files.
+    pub fn base(&self) -> Base {
+        self.raw.store().base()
+    }
+
+    pub(super) fn adopt_snapshot(&mut self, mut snapshot: eraftpb::Snapshot) {
+        if !self.may_adopt() || snapshot.get_metadata().index <= self.commit() {
             return;
         }
-        let mut snapshot = eraftpb::Snapshot::default();
-        snapshot.set_data(SnapshotData { state: base.state, files: Vec::new() }.encode());
-        let metadata = snapshot.mut_metadata();
-        metadata.index = base.index;
-        metadata.term = base.term;
-        metadata.set_conf_state(conf::to_raft(&base.conf));
-        if !base.conf.contains(self.replica) {
-            metadata.mut_conf_state().learners.push(self.replica.0);
+        let conf = snapshot.mut_metadata().mut_conf_state();
+        if !conf::from_raft(conf).contains(self.replica) {
+            conf.learners.push(self.replica.0);
         }
         self.raw.raft.restore(snapshot);
     }

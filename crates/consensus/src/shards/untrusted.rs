@@ -62,8 +62,45 @@ impl Shards {
         self.with(shard, |shard| entries.try_for_each(|(entry, link)| shard.adopt(entry, link)));
     }
 
-    /// The same for an applied state without files.
-    pub fn adopt_base(&mut self, shard: ShardId, base: Base) {
-        self.with(shard, |shard| shard.adopt_base(base));
+    /// The base of a replica, for an untrusted one that lacks the entries before it. See [`crate::Envelope::adopted`].
+    pub fn base(&self, shard: ShardId) -> Option<Base> {
+        self.shards.get(&shard).map(Shard::base)
+    }
+
+    /// Makes all replicas silent, because the disk has gone back in time.
+    pub fn distrust_all(&mut self) {
+        for shard in self.ids().collect::<Vec<_>>() {
+            let hard_state = self.with(shard, Shard::distrust).expect("it is listed");
+            self.write_mark(shard, hard_state);
+        }
+    }
+
+    /// Replaces a replica with an untrusted one that has only this base.
+    ///
+    /// # Panics
+    /// If the shard has no replica on this node.
+    pub fn reset(
+        &mut self,
+        shard: ShardId,
+        replica: ReplicaId,
+        base: Base,
+        nodes: BTreeMap<ReplicaId, NodeId>,
+    ) {
+        let term = self.shards.remove(&shard).expect("only a replica is reset").role().term.max(base.term);
+        let hard_state = HardState { term, vote: HardState::UNTRUSTED, commit: base.index };
+        self.insert_empty(shard, replica, &base, nodes, hard_state);
+        self.pending_ops.push(Op::Reset { shard, replica, base });
+        self.write_mark(shard, hard_state);
+    }
+
+    /// See [`Op::DropSalvage`].
+    pub fn drop_salvage(&mut self, shard: ShardId) {
+        self.pending_ops.push(Op::DropSalvage(shard));
+    }
+
+    /// Adds the note of the peer to the next write. It follows the operations so far, unless it `may_wait` for a later sync.
+    pub fn write_note(&mut self, note: bytes::Bytes, may_wait: bool) {
+        self.lazy_note = may_wait.then(|| note.clone());
+        self.pending_ops.extend((!may_wait).then_some(Op::Note(note)));
     }
 }

@@ -8,13 +8,14 @@ use serde::de::DeserializeOwned;
 
 use super::{Loss, Meta, Topic};
 use crate::codec::{DecodeError, Reader, Writer};
+use crate::history::History;
 use crate::ids::ShardId;
 
 impl Meta {
-    /// Encodes all but the state of the archive, so that a checkpoint is no change to upload.
+    /// Encodes all but the history and the state of the archive, so that a checkpoint is no change to upload.
     #[must_use]
     pub fn encode_for_archive(&self) -> Bytes {
-        Self { archive: Arc::default(), ..self.clone() }.encode()
+        Self { archive: Arc::default(), history: History::default(), ..self.clone() }.encode()
     }
 
     /// Adds topics of archived metadata to a genesis, with their ids, groups and settings, and all access rules.
@@ -34,18 +35,23 @@ impl Meta {
     }
 
     pub(super) fn add_loss(&mut self, loss: Loss) {
+        self.reset_archived(loss.shard);
+        self.losses.push(loss);
+    }
+
+    /// Lets the archive copy a shard again, because it has lost entries.
+    pub(super) fn reset_archived(&mut self, lost: ShardId) {
         // Recovered metadata may have forgotten the loss of any slot.
         let shards = self.shards().map(|(shard, _)| shard);
-        let shards: Vec<_> = shards.filter(|shard| [*shard, ShardId::META].contains(&loss.shard)).collect();
+        let shards: Vec<_> = shards.filter(|shard| [*shard, ShardId::META].contains(&lost)).collect();
         Arc::make_mut(&mut self.archive).recovered(shards);
-        self.losses.push(loss);
     }
 }
 
 pub(super) fn write_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
-    out.bytes(&postcard::to_allocvec(value).expect("the state of the archive can be encoded"));
+    out.bytes(&postcard::to_allocvec(value).expect("the metadata can be encoded"));
 }
 
 pub(super) fn read_postcard<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, DecodeError> {
-    postcard::from_bytes(&reader.bytes("archive")?).map_err(|_| DecodeError::Invalid("archive"))
+    postcard::from_bytes(&reader.bytes("section")?).map_err(|_| DecodeError::Invalid("section"))
 }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use super::annotations::{Annotations, encoded_bytes, read_annotations, write_annotations};
 use super::archived::{read_postcard, write_postcard};
 use super::change::{Change, ChangeError, Changed};
-use super::{Meta, StoredSettings, Topic, TopicUpdate};
+use super::{LossChange, Meta, StoredSettings, Topic, TopicUpdate};
 use crate::access::{
     AccessChange, AccessTooLarge, AccountChange, OwnedTopics, QuotaReached, SCOPE_SEPARATOR, read_owner,
 };
 use crate::archive::ArchiveChange;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::consumer_group::{ConsumerGroup, GroupSettings};
+use crate::history::HistoryPoint;
 use crate::ids::{ConsumerGroupId, TopicId};
 use crate::limits;
 use crate::topic::{Name, Retention, read_name, read_retention, write_retention};
@@ -81,6 +82,10 @@ pub enum MetaCommand {
     Accounts(AccountChange),
     /// Tag 11. Needs [`feature::ARCHIVE`](crate::feature::ARCHIVE).
     Archive(ArchiveChange),
+    /// Tag 12. Needs [`feature::LOSSES`](crate::feature::LOSSES).
+    Losses(LossChange),
+    /// Tag 13: A [check](crate::history) with its random number. Needs [`feature::HISTORIES`](crate::feature::HISTORIES).
+    Check(u64),
 }
 
 /// Effect of a successful [`MetaCommand`].
@@ -146,6 +151,17 @@ pub enum CommandError {
 }
 
 impl Meta {
+    /// Applies an entry of the log, and adds it to the history. The data is empty unless the entry is a command.
+    ///
+    /// # Errors
+    /// If the data is no valid command. Nothing has changed then.
+    pub fn apply_entry(&mut self, index: u64, term: u64, data: &Bytes) -> Result<CommandResult, DecodeError> {
+        let command = (!data.is_empty()).then(|| MetaCommand::decode(data.clone())).transpose()?;
+        let state = matches!(command, Some(MetaCommand::Check(_))).then(|| self.encode_for_archive());
+        self.history.add(term, HistoryPoint { index, timestamp_ms: 0 }, data, state.as_deref());
+        Ok(command.map_or(Ok(Effect::Changed(Changed::Done)), |command| self.apply(command)))
+    }
+
     /// Applies a command. Creating a topic that exists with the same properties succeeds.
     pub fn apply(&mut self, command: MetaCommand) -> CommandResult {
         match command {
@@ -163,6 +179,11 @@ impl Meta {
                 let is_applied = Arc::make_mut(&mut self.archive).apply(change);
                 is_applied.then_some(Effect::Changed(Changed::Done)).ok_or(CommandError::Conflict)
             }
+            MetaCommand::Losses(change) => {
+                self.change_losses(change);
+                Ok(Effect::Changed(Changed::Done))
+            }
+            MetaCommand::Check(_) => Ok(Effect::Changed(Changed::Done)),
             MetaCommand::Access(change) => self.apply(MetaCommand::Accounts(change.into())),
             MetaCommand::Accounts(change) => {
                 Ok(Effect::Access { version: self.accounts.apply(&mut self.access, change)? })
@@ -403,6 +424,14 @@ impl MetaCommand {
                 out.u8(11);
                 write_postcard(&mut out, change);
             }
+            Self::Losses(change) => {
+                out.u8(12);
+                write_postcard(&mut out, change);
+            }
+            Self::Check(number) => {
+                out.u8(13);
+                out.u64(*number);
+            }
         }
         out.into()
     }
@@ -443,6 +472,8 @@ impl MetaCommand {
             9 => Self::UpdateTopic(TopicUpdate::read(&mut reader)?),
             10 => Self::Accounts(AccountChange::read(&mut reader)?),
             11 => Self::Archive(read_postcard(&mut reader)?),
+            12 => Self::Losses(read_postcard(&mut reader)?),
+            13 => Self::Check(reader.u64("check")?),
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };
         reader.finish()?;

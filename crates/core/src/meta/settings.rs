@@ -42,7 +42,7 @@ pub const OWN_PREFIX: &str = "hcube.";
 /// Set together with a [`CLEANUP_POLICY`] that includes `compact`, and never removed. Earlier versions accepted that policy, but kept
 /// all messages, so it has no effect without this annotation.
 pub const COMPACTED: &str = "hcube.compacted";
-/// Set before the first transaction writes to a topic, and never removed. Readers then expect holes.
+/// Set before the first transaction writes to a topic, or a loss leaves a hole in it, and never removed. Readers then expect holes.
 pub const TRANSACTIONAL: &str = "hcube.transactional";
 /// The name of a [`Partitioner`].
 pub const PARTITIONER: &str = "hcube.partitioner";

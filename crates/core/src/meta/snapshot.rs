@@ -16,6 +16,7 @@ use crate::archive::ArchiveState;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::feature;
+use crate::history::History;
 use crate::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, TopicId, Vertex};
 use crate::placement::NodeStatus;
 use crate::tree::CollectTree as _;
@@ -53,6 +54,16 @@ const SECTIONS: &[Section] = &[
         is_used: |meta| *meta.archive != ArchiveState::default(),
         write: |meta, out| write_postcard(out, &*meta.archive),
         read: |meta, reader| read_postcard(reader).map(|state| meta.archive = Arc::new(state)),
+    },
+    Section {
+        is_used: |meta| !meta.loss_records.is_empty(),
+        write: |meta, out| write_postcard(out, &*meta.loss_records),
+        read: |meta, reader| read_postcard(reader).map(|records| meta.loss_records = Arc::new(records)),
+    },
+    Section {
+        is_used: |meta| !meta.history.is_empty(),
+        write: |meta, out| write_postcard(out, &meta.history),
+        read: |meta, reader| read_postcard(reader).map(|history| meta.history = history),
     },
 ];
 
@@ -139,6 +150,8 @@ impl Meta {
             access: Arc::default(),
             accounts: Arc::default(),
             archive: Arc::default(),
+            loss_records: Arc::default(),
+            history: History::default(),
             topics: TopicMap::new_sync(),
             by_id: TopicMap::new_sync(),
             annotations: SnapshotMap::new_sync(),

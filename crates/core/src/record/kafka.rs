@@ -47,7 +47,7 @@ const BASE_TIMESTAMP_AT: usize = 27;
 const GREATEST_TIMESTAMP_AT: usize = 35;
 const PRODUCER_AT: usize = 43;
 const SEQUENCE_AT: usize = 53;
-const COUNT_AT: usize = 57;
+pub(super) const COUNT_AT: usize = 57;
 /// The timestamp of a record without one.
 pub const NO_TIMESTAMP: i64 = -1;
 const VERSION: u8 = 2;

@@ -67,6 +67,8 @@ struct DiskState {
     silent_faults: SilentFaults,
     operation_limit: Option<u64>,
     crashes: u64,
+    /// See [`Disk::boot_id`].
+    boots: u128,
     counters: Counters,
 }
 
@@ -126,6 +128,7 @@ impl FaultyDisk {
             lock(inode).crash(&mut rng);
         }
         state.crashes += 1;
+        state.boots += 1;
         state.operation_limit = None;
         state.fail_next_sync = false;
     }
@@ -133,13 +136,17 @@ impl FaultyDisk {
     /// Copies the disk. In the copy everything is durable, and there are no faults.
     pub fn fork(&self) -> Self {
         let state = self.lock();
-        DiskState::of(&state.files, &state.dirs, Inode::fork)
+        let copy = DiskState::of(&state.files, &state.dirs, Inode::fork);
+        copy.lock().boots = state.boots;
+        copy
     }
 
     /// Copies only the durable content, which is sure to survive a crash now.
     pub fn durable_fork(&self) -> Self {
         let state = self.lock();
-        DiskState::of(&state.durable_files, &state.durable_dirs, Inode::durable_fork)
+        let copy = DiskState::of(&state.durable_files, &state.durable_dirs, Inode::durable_fork);
+        copy.lock().boots = state.boots + 1;
+        copy
     }
 
     /// Replaces the disk by an empty one. Open files become invalid.
@@ -390,6 +397,10 @@ impl Disk for FaultyDisk {
             }
         }
         Ok(())
+    }
+
+    fn boot_id(&self) -> Option<u128> {
+        Some(self.lock().boots)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

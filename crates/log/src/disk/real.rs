@@ -162,6 +162,14 @@ impl Disk for RealDisk {
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
+    fn boot_id(&self) -> Option<u128> {
+        static ID: std::sync::OnceLock<Option<u128>> = std::sync::OnceLock::new();
+        *ID.get_or_init(|| {
+            let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+            u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()
+        })
+    }
+
     fn total_bytes(&self) -> Option<u64> {
         let stat = rustix::fs::statvfs(&self.dir.root).ok()?;
         let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);

@@ -8,13 +8,14 @@ use hcube_core::ids::Incarnation;
 use parking_lot::{Mutex, RwLock};
 
 use super::{Config, Log, reserve};
-use crate::disk::{Disk, File, read_or_zeros, zero};
+use crate::disk::{Disk, File, is_full, read_or_zeros, zero};
 use crate::error::OpenError;
 use crate::frame::FRAME_HEADER_BYTES;
 use crate::identity::DiskIdentity;
 use crate::recovery::{Certainty, Recovery, SegmentPosition};
 use crate::scan::{self, ScanEnd, Scanned};
 use crate::segment::{self, Allocation, BYTES_MAX, BYTES_MIN, HEADER_BYTES};
+use crate::shard_ends::ShardEndFiles;
 use crate::{end_mark, small_file};
 
 /// The segments on the disk, and the salt of their frames.
@@ -43,16 +44,20 @@ impl<D: Disk> Log<D> {
             segment::create(&disk, number, found.salt, config.segment_bytes, Allocation::ZeroFilled)?;
             found.numbers.push(number);
         }
+        let (end_files, ends) = ShardEndFiles::open(&disk, found.salt);
         if found.numbers.is_empty() {
-            let mut log = Self::empty(disk, config, found.salt);
+            let mut log = Self::empty(disk, config, found.salt, end_files);
+            log.open_reserve()?;
             log.start_segment(1)?;
             log.finish_open()?;
             return Ok((log, Recovery { fresh: true, ..Recovery::default() }));
         }
-        let scanned = scan::scan(&disk, found.salt, &found.numbers)?;
-        let mut log = Self::empty(disk, config, found.salt);
+        let scanned = scan::scan(&disk, found.salt, &found.numbers, ends)?;
+        let mut log = Self::empty(disk, config, found.salt, end_files);
         let (scanned_bytes, torn_bytes) = (scanned.bytes, torn_bytes(&scanned.end));
+        log.open_reserve()?;
         log.set_write_position(&scanned, &found.numbers)?;
+        log.note.clone_from(&scanned.state.note);
         log.chain = scanned.chain;
         log.idle_marked = scanned.idle_marked;
         let finished = scanned.state.finish();
@@ -63,7 +68,13 @@ impl<D: Disk> Log<D> {
             .as_ref()
             .is_some_and(|damage| !damage.shards.is_empty() || damage.unseen != Certainty::Exact);
         log.finish_open()?;
+        if let Some(damage) = &finished.damage {
+            // Without the file, a restart during the repair knows less.
+            let _optional = log.store_salvaged_ends(damage);
+        }
         let recovery = Recovery {
+            note: log.note.as_ref().map(|(note, _)| note.clone()),
+            end: log.head,
             shards: finished.recovered,
             tombstones: log.tombstones.keys().copied().collect(),
             metadata_copy: finished
@@ -78,7 +89,7 @@ impl<D: Disk> Log<D> {
         Ok((log, recovery))
     }
 
-    fn empty(disk: D, config: Config, salt: u64) -> Self {
+    fn empty(disk: D, config: Config, salt: u64, shard_ends: ShardEndFiles) -> Self {
         let start = SegmentPosition { segment: 0, offset: 0 };
         Self {
             disk,
@@ -99,6 +110,10 @@ impl<D: Disk> Log<D> {
             shards: BTreeMap::new(),
             tombstones: BTreeMap::new(),
             has_unmarked_damage: false,
+            without_salvage: BTreeSet::new(),
+            note: None,
+            shard_ends,
+            idle_marks: 0,
             marked_end: None,
             shared_end: Arc::new(Mutex::new(start)),
             reserved: BTreeSet::new(),
@@ -112,10 +127,21 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Creates a segment and makes it the active one.
+    /// Creates a segment and makes it the active one. A full disk gets the reserve or a smaller one, because only a peer that runs
+    /// can delete records.
     fn start_segment(&mut self, number: u64) -> io::Result<()> {
-        let bytes = self.config.segment_bytes;
-        let file = segment::create(&self.disk, number, self.salt, bytes, Allocation::ZeroFilled)?;
+        let mut bytes = self.config.segment_bytes;
+        let file = loop {
+            match segment::create(&self.disk, number, self.salt, bytes, Allocation::ZeroFilled) {
+                Err(error) if is_full(&error) && number > 1 && bytes >= 2 * BYTES_MIN => {
+                    match self.use_reserve(number)? {
+                        Some(file) => break file,
+                        None => bytes = (bytes / 2).next_multiple_of(512),
+                    }
+                }
+                created => break created?,
+            }
+        };
         self.install(number, bytes, file, false);
         self.head = SegmentPosition { segment: number, offset: HEADER_BYTES };
         Ok(())
@@ -226,7 +252,6 @@ impl<D: Disk> Log<D> {
         self.durable = self.head;
         *self.shared_end.lock() = self.head;
         self.reused_below = self.newest() + 1;
-        self.open_reserve()?;
         self.preallocate_segment()?;
         Ok(())
     }

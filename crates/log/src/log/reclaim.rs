@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::{Log, ShardIndex};
 use crate::disk::Disk;
 use crate::error::WriteError;
-use crate::ops::HardState;
 
 /// A segment is reclaimed even from a short log if at most one in this many of its bytes has to be copied.
 const COPY_SHARE: u64 = 8;
@@ -13,7 +12,7 @@ const COPY_SHARE: u64 = 8;
 impl<D: Disk> Log<D> {
     /// Removes the oldest segments that hold no entry above its shard's base. Returns how many.
     ///
-    /// First copies every hard state, base and tombstone whose latest version is in them to the head of the log.
+    /// First copies every hard state, base, tombstone and note whose latest version is in them to the head of the log.
     /// Their files are deleted or recycled. Syncs earlier writes. A crash leaves either the old copies or the new
     /// ones.
     pub fn reclaim(&mut self) -> Result<usize, WriteError> {
@@ -37,10 +36,7 @@ impl<D: Disk> Log<D> {
     /// The oldest sealed segments that are pinned neither by entries nor by damage, as long as copying their latest
     /// states pays off. Without that limit an idle log with large states would copy them forever.
     pub(super) fn reclaimable(&self) -> Vec<u64> {
-        let mut hard_states = self.shards.values().filter_map(|shard| shard.hard_state);
-        if self.has_unmarked_damage
-            || hard_states.any(|(hard_state, _)| hard_state.vote == HardState::UNTRUSTED)
-        {
+        if self.has_unmarked_damage || self.untrusted().any(|shard| !self.without_salvage.contains(&shard)) {
             return Vec::new();
         }
         let entries = self.shards.values().filter_map(ShardIndex::oldest_needed);
@@ -76,8 +72,12 @@ impl<D: Disk> Log<D> {
     fn copy_to_head(&mut self, end: u64) -> Result<(), WriteError> {
         let bases = self.shards.iter().filter(|(_, shard)| shard.base.segment < end);
         let bases: Vec<_> = bases.map(|(id, shard)| (*id, Arc::clone(&shard.content))).collect();
+        let note = self.note.clone().filter(|(_, segment)| *segment < end);
         let mut builder = self.begin_batch()?;
         builder.add_low_watermark(end);
+        if let Some((note, _)) = &note {
+            builder.note(note)?;
+        }
         for (id, base) in &bases {
             builder.copy_base(*id, base)?;
         }

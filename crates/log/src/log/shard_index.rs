@@ -18,6 +18,8 @@ pub(crate) struct ShardIndex {
     pub(crate) hard_state: Option<(HardState, u64)>,
     /// The segments that hold the entries above the base, in order and without gaps.
     pub(crate) runs: Vec<EntryRun>,
+    /// The term of the last entry, or of the base if there is none.
+    pub(crate) last_term: u64,
 }
 
 /// A run of consecutive entries in one segment.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hcube_core::codec::length_u32;
 use hcube_core::ids::{ReplicaId, ShardId};
 
@@ -10,7 +11,7 @@ use super::{Log, ShardIndex};
 use crate::disk::{Disk, File, is_full};
 use crate::error::WriteError;
 use crate::frame::base;
-use crate::frame::{COPY, CREATE, FRAME_HEADER_BYTES, FrameHeader, FrameKind, KEEP_TAIL, Salt};
+use crate::frame::{COPY, CREATE, FRAME_HEADER_BYTES, FrameHeader, FrameKind, KEEP_TAIL, RESET, Salt};
 use crate::ops::{Base, Entry, HardState, LogPosition, Op};
 use crate::recovery::SegmentPosition;
 use crate::segment;
@@ -39,6 +40,8 @@ pub(super) struct PlannedFrame<'a> {
 pub(super) struct BatchChanges {
     pub(super) shards: BTreeMap<ShardId, Option<ShardIndex>>,
     pub(super) tombstones: BTreeMap<(ShardId, ReplicaId), u64>,
+    without_salvage: Vec<ShardId>,
+    note: Option<(Bytes, u64)>,
 }
 
 pub(super) struct BatchBuilder<'l, 'a, D: Disk> {
@@ -69,7 +72,20 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
                 self.destroy(*shard, *replica);
                 Ok(())
             }
+            Op::Reset { shard, replica, base } => self.reset(*shard, *replica, base),
+            Op::DropSalvage(shard) => {
+                self.changes.without_salvage.push(*shard);
+                Ok(())
+            }
+            Op::Note(note) => self.note(note),
         }
+    }
+
+    pub(super) fn note(&mut self, note: &'a Bytes) -> Result<(), WriteError> {
+        self.check_bytes(note.len())?;
+        let position = self.push(header(FrameKind::Note, 0, ShardId(0), (0, 0)), Vec::new(), note);
+        self.changes.note = Some((note.clone(), position.segment));
+        Ok(())
     }
 
     /// Marks the segments below `end` as not needed.
@@ -133,6 +149,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
             let header = header(FrameKind::Entry, entry.kind, id, (entry.term, index));
             let position = self.push(header, Vec::new(), &entry.data);
             shard.push(index, position.segment);
+            shard.last_term = entry.term;
             self.positions.push(position);
         }
         self.changes.shards.insert(id, Some(shard));
@@ -174,14 +191,36 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
             prefix,
             &base.state,
         );
-        let (hard_state, runs) = old.map_or((None, Vec::new()), |old| (old.hard_state, old.runs));
+        let (hard_state, runs, last_term) =
+            old.map_or((None, Vec::new(), 0), |old| (old.hard_state, old.runs, old.last_term));
         let content = Arc::new(base.clone());
-        let mut shard = ShardIndex { replica, content, base: position, hard_state, runs };
+        let mut shard = ShardIndex { replica, content, base: position, hard_state, runs, last_term };
         if base.keep_tail {
             shard.flush(base.index);
         } else {
             shard.runs.clear();
         }
+        if shard.runs.is_empty() {
+            shard.last_term = base.term;
+        }
+        self.changes.shards.insert(id, Some(shard));
+        Ok(())
+    }
+
+    fn reset(&mut self, id: ShardId, replica: ReplicaId, base: &'a Base) -> Result<(), WriteError> {
+        let hard_state = HardState::after_reset(self.shard(id)?.hard_state.map(|(before, _)| before), base);
+        let prefix = base::encode(replica, base);
+        self.check_bytes(prefix.len() + base.state.len())?;
+        let position =
+            self.push(header(FrameKind::Base, RESET, id, (base.term, base.index)), prefix, &base.state);
+        let shard = ShardIndex {
+            replica,
+            content: Arc::new(base.clone()),
+            base: position,
+            hard_state: Some((hard_state, position.segment)),
+            runs: Vec::new(),
+            last_term: base.term,
+        };
         self.changes.shards.insert(id, Some(shard));
         Ok(())
     }
@@ -284,6 +323,9 @@ impl<D: Disk> Log<D> {
     /// Writes the frames of a batch, with one write for all small ones in a segment.
     pub(super) fn write_frames(&mut self, batch: &WriteBatch<'_>) -> Result<(), WriteError> {
         let WriteBatch { frames, head, .. } = batch;
+        if !frames.is_empty() {
+            self.shard_ends.break_seal(&self.disk);
+        }
         self.create_segments_up_to(head.segment)?;
         let mut chain = self.chain;
         let mut buffer = std::mem::take(&mut self.buffer);
@@ -363,5 +405,7 @@ impl<D: Disk> Log<D> {
             };
         }
         self.tombstones.extend(changes.tombstones);
+        self.without_salvage.extend(changes.without_salvage);
+        self.note = changes.note.or(self.note.take());
     }
 }

@@ -1,15 +1,13 @@
 //! One shard during the scan, and what damage leaves of it.
 //!
 //! A *gap* is a damaged place that may have had any frames of the shard. Later frames can make up for it: a hard state replaces all
-//! earlier ones, and an entry shows where the log ended.
+//! earlier ones, and an entry shows where the log ended. So does a [`ShardEnd`].
 
 use hcube_core::ids::ReplicaId;
 
 use crate::ops::{Base, HardState, LogPosition};
 use crate::recovery::{Certainty, EntryLink, RecoveredEntry, Salvage, SpareEntry};
-
-/// The limit of [`Certainty::Likely`].
-const LIKELY_BYTES_MAX: u64 = 32 << 10;
+use crate::shard_ends::ShardEnd;
 
 /// Its base may follow older entries, because reclaiming a segment copies the base.
 #[derive(Debug, Default)]
@@ -21,11 +19,15 @@ pub(super) struct PartialShard {
     gaps: u32,
     has_bad_payload: bool,
     is_vote_lost: bool,
-    /// Bytes of the gaps since the last hard state.
-    lost_after_term: u64,
-    /// Bytes of the gaps since the last entry or snapshot.
-    lost_after_end: u64,
+    /// Whether a gap follows the last hard state.
+    is_term_hidden: bool,
+    /// Whether a gap follows the last entry or snapshot.
+    is_end_hidden: bool,
     has_end: bool,
+    /// The term and index that the entries must reach, if no frame has shown that since a [`ShardEnd`].
+    expected_last: Option<(u64, u64)>,
+    /// Whether a [`ShardEnd`] has what this untrusted replica had before its damage. Its frames may be reclaimed.
+    is_salvage_known: bool,
     salvage: Salvage,
 }
 
@@ -37,35 +39,49 @@ struct ScannedEntry {
     is_readable: bool,
 }
 
-pub(super) fn certainty(lost_bytes: u64) -> Certainty {
-    match lost_bytes {
-        0 => Certainty::Exact,
-        1..=LIKELY_BYTES_MAX => Certainty::Likely,
-        _ => Certainty::Unknown,
-    }
-}
-
 impl PartialShard {
-    /// A shard whose first frame follows gaps of this size.
-    pub fn after(lost_bytes: u64) -> Self {
+    pub fn new(follows_gap: bool) -> Self {
         let mut shard = Self::default();
-        if lost_bytes > 0 {
-            shard.gap(lost_bytes);
+        if follows_gap {
+            shard.gap();
         }
         shard
     }
 
-    pub fn gap(&mut self, bytes: u64) {
+    pub fn gap(&mut self) {
         self.gaps += 1;
-        self.lost_after_term = self.lost_after_term.saturating_add(bytes);
-        self.lost_after_end = self.lost_after_end.saturating_add(bytes);
+        self.is_term_hidden = true;
+        self.is_end_hidden = true;
+    }
+
+    /// Adds what the replica had at the current position of the scan.
+    pub fn add_end(&mut self, end: &ShardEnd) {
+        if self.base.as_ref().is_some_and(|(replica, ..)| *replica != end.replica) && !end.is_salvaged {
+            return;
+        }
+        // Without a frame, the next reclaim must copy the hard state.
+        let segment =
+            self.hard_state.filter(|(found, _)| *found == end.hard_state).map_or(0, |(_, segment)| segment);
+        let HardState { term, vote, commit } = end.hard_state;
+        self.add_hard_state(term, Some(vote), commit, segment);
+        self.salvage.last = self.salvage.last.max(end.last);
+        self.is_term_hidden = false;
+        self.is_end_hidden = false;
+        self.has_end = true;
+        self.is_salvage_known = end.is_salvaged;
+        self.expected_last = Some(end.last);
+        if let Some(last) =
+            self.entries.last_mut().filter(|last| (last.entry.term, last.entry.index) == end.last)
+        {
+            last.gaps_before = self.gaps;
+        }
     }
 
     /// Handles a gap before the first frame of the log.
     pub fn start_is_lost(&mut self) {
         self.gaps += 1;
-        if !self.has_end || self.hard_state.is_none() || self.is_marked() {
-            self.gap(u64::MAX);
+        if !self.has_end || self.hard_state.is_none() || (self.is_marked() && !self.is_salvage_known) {
+            self.gap();
         }
     }
 
@@ -76,8 +92,9 @@ impl PartialShard {
 
     fn set_end(&mut self) {
         if !self.is_marked() {
-            self.lost_after_end = 0;
+            self.is_end_hidden = false;
             self.has_end = true;
+            self.expected_last = None;
         }
     }
 
@@ -89,10 +106,10 @@ impl PartialShard {
     }
 
     fn keep_as_spare(&mut self, from: usize) {
-        let readable = self.entries.drain(from..).filter(|scanned| scanned.is_readable);
-        self.salvage.spare.extend(
-            readable.map(|ScannedEntry { entry, link, .. }| (entry.index, SpareEntry { entry, link })),
-        );
+        for ScannedEntry { entry, link, is_readable, .. } in self.entries.drain(from..) {
+            let kept = if is_readable { &mut self.salvage.spare } else { &mut self.salvage.damaged };
+            kept.insert(entry.index, SpareEntry { entry, link });
+        }
     }
 
     pub fn add_entry(&mut self, entry: RecoveredEntry, is_readable: bool) {
@@ -119,8 +136,10 @@ impl PartialShard {
         let stored = vote.unwrap_or(if was_marked { HardState::UNTRUSTED } else { 0 });
         self.hard_state = Some((HardState { term, vote: stored, commit }, segment));
         if stored != HardState::UNTRUSTED && vote.is_some() {
-            self.lost_after_term = 0;
+            self.is_term_hidden = false;
+            self.is_salvage_known = false;
             self.salvage.spare.clear();
+            self.salvage.damaged.clear();
             if was_marked {
                 self.set_end();
             }
@@ -156,12 +175,20 @@ impl PartialShard {
         self.base = Some((replica, base, at));
     }
 
+    /// Handles a base that replaces all earlier frames.
+    pub fn reset(&mut self, replica: ReplicaId, base: Base, at: LogPosition) {
+        let hard_state = HardState::after_reset(self.hard_state.map(|(before, _)| before), &base);
+        *self = Self::default();
+        self.add_base(replica, base, at, true);
+        self.add_hard_state(hard_state.term, Some(hard_state.vote), hard_state.commit, at.segment);
+    }
+
     /// Handles a base of which only the header is left.
     pub fn add_damaged_base(&mut self, term: u64, index: u64, keeps_tail: bool) {
         self.has_bad_payload = true;
         self.salvage.last = self.salvage.last.max((term, index));
         if !keeps_tail {
-            self.gap(1);
+            self.gap();
         }
     }
 
@@ -182,11 +209,14 @@ impl PartialShard {
     /// Returns the entries of the replica, and a salvage if it must not be trusted.
     pub fn finish(&mut self) -> (Vec<RecoveredEntry>, Option<Salvage>) {
         let linked = self.linked();
-        let lost_bytes = self.lost_after_term.max(self.lost_after_end);
+        let is_hidden = self.is_term_hidden || self.is_end_hidden;
         let has_damage = self.gaps > 0 || self.has_bad_payload;
+        let last = self.entries.last().map(|last| (last.entry.term, last.entry.index));
+        let last = last.or_else(|| self.base.as_ref().map(|(_, base, _)| (base.term, base.index)));
         let is_trusted = self.base.is_some()
             && linked == self.entries.len()
-            && lost_bytes == 0
+            && !is_hidden
+            && self.expected_last.is_none_or(|expected| Some(expected) == last)
             && !self.is_marked()
             && !self.is_vote_lost
             && (self.hard_state.is_some() || !has_damage);
@@ -194,7 +224,8 @@ impl PartialShard {
             let committed = self.entries[..linked].iter().rposition(|scanned| scanned.link.is_committed);
             self.keep_as_spare(committed.map_or(0, |last| last + 1));
             let salvage = std::mem::take(&mut self.salvage);
-            let certainty = if has_damage { certainty(lost_bytes) } else { Certainty::Unknown };
+            let is_known = if self.is_marked() { self.is_salvage_known } else { has_damage };
+            let certainty = if is_known && !is_hidden { Certainty::Exact } else { Certainty::Unknown };
             Salvage { certainty, term: salvage.term.max(salvage.last.0), ..salvage }
         });
         (self.entries.iter().map(|scanned| scanned.entry).collect(), salvage)

@@ -7,19 +7,21 @@ use bytes::Bytes;
 use hcube_core::codec::{DecodeError, Reader};
 use hcube_core::ids::{ReplicaId, ShardId};
 
-use super::partial::{PartialShard, certainty};
-use crate::frame::{COPY, CREATE, FrameHeader, FrameKind, KEEP_TAIL, base};
+use super::partial::PartialShard;
+use crate::frame::{COPY, CREATE, FrameHeader, FrameKind, KEEP_TAIL, RESET, base};
 use crate::log::ShardIndex;
 use crate::ops::{HardState, LogPosition};
-use crate::recovery::{Damage, RecoveredEntry, RecoveredShard, SegmentPosition};
+use crate::recovery::{Certainty, Damage, RecoveredEntry, RecoveredShard, SegmentPosition};
+use crate::shard_ends::ShardEnd;
 
 /// The state after the frames so far.
 #[derive(Debug, Default)]
 pub(crate) struct ScanState {
     shards: BTreeMap<ShardId, PartialShard>,
     tombstones: BTreeMap<(ShardId, ReplicaId), u64>,
-    /// The size of all gaps.
-    lost_bytes: u64,
+    has_gap: bool,
+    /// The last readable note, with its segment.
+    pub(crate) note: Option<(Bytes, u64)>,
     pub(crate) damaged: Vec<SegmentPosition>,
     /// Segments below this one are not needed.
     pub(crate) low: u64,
@@ -60,7 +62,11 @@ impl ScanState {
             }
             (FrameKind::Base, Some(payload)) => {
                 let (replica, base) = base::decode(header, Bytes::copy_from_slice(payload))?;
-                self.partial(id).add_base(replica, base, at, flags & CREATE != 0);
+                if flags & RESET == 0 {
+                    self.partial(id).add_base(replica, base, at, flags & CREATE != 0);
+                } else {
+                    self.partial(id).reset(replica, base, at);
+                }
             }
             (FrameKind::Base, None) => self.partial(id).add_damaged_base(term, index, flags & KEEP_TAIL != 0),
             (FrameKind::Destroy, _) => {
@@ -70,31 +76,47 @@ impl ScanState {
                 }
             }
             (FrameKind::LowWatermark, _) => self.low = self.low.max(index),
+            (FrameKind::Note, Some(payload)) => {
+                self.note = Some((Bytes::copy_from_slice(payload), at.segment))
+            }
+            (FrameKind::Note, None) => {}
         }
         Ok(())
     }
 
     /// Records that frames of any shards are gone.
-    pub(crate) fn gap(&mut self, position: SegmentPosition, bytes: u64) {
+    pub(crate) fn gap(&mut self, position: SegmentPosition) {
         self.damaged.push(position);
-        self.lost_bytes = self.lost_bytes.saturating_add(bytes);
-        self.shards.values_mut().for_each(|partial| partial.gap(bytes));
+        self.hide_ends();
+    }
+
+    /// Records that the last gap reaches beyond the current position.
+    pub(crate) fn hide_ends(&mut self) {
+        self.has_gap = true;
+        self.shards.values_mut().for_each(PartialShard::gap);
+    }
+
+    pub(crate) fn add_end(&mut self, shard: ShardId, end: &ShardEnd) {
+        self.partial(shard).add_end(end);
     }
 
     /// Records that the oldest segments are gone.
     pub(crate) fn start_is_lost(&mut self) {
         self.damaged.insert(0, SegmentPosition { segment: self.low, offset: 0 });
-        self.lost_bytes = u64::MAX;
+        self.has_gap = true;
         self.shards.values_mut().for_each(PartialShard::start_is_lost);
     }
 
     fn partial(&mut self, id: ShardId) -> &mut PartialShard {
-        self.shards.entry(id).or_insert_with(|| PartialShard::after(self.lost_bytes))
+        self.shards.entry(id).or_insert_with(|| PartialShard::new(self.has_gap))
     }
 
     pub(crate) fn finish(self) -> Finished {
-        let mut damage =
-            Damage { positions: self.damaged, shards: BTreeMap::new(), unseen: certainty(self.lost_bytes) };
+        let mut damage = Damage {
+            positions: self.damaged,
+            shards: BTreeMap::new(),
+            unseen: if self.has_gap { Certainty::Unknown } else { Certainty::Exact },
+        };
         let mut recovered = BTreeMap::new();
         let mut shards = BTreeMap::new();
         for (id, mut partial) in self.shards {
@@ -107,6 +129,7 @@ impl ScanState {
                     base: position,
                     hard_state: partial.hard_state,
                     runs: Vec::new(),
+                    last_term: entries.last().map_or(base.term, |entry| entry.term),
                 };
                 entries.iter().for_each(|entry| index.push(entry.index, entry.position.segment));
                 let hard_state = match &salvage {

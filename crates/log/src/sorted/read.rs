@@ -27,6 +27,8 @@ const READ_BYTES_MAX: usize = 256 << 10;
 const LARGE_ROW_BYTES: usize = 64 << 10;
 /// Larger than any batch. A damaged length must not exhaust the memory.
 const ROW_BYTES_MAX: usize = 32 << 20;
+/// The least that a read error affects.
+const SECTOR_BYTES: usize = 512;
 
 /// An open sorted file. Clones share the file descriptors, and any thread may read.
 #[derive(Debug)]
@@ -115,6 +117,44 @@ impl<D: Disk> SortedFile<D> {
             let offsets = std::iter::from_fn(|| rows.read_past_damage().0.ok()).map(|row| row.base_offset);
             offsets.into_iter().find(|base_offset| *base_offset > offset)
         })
+    }
+
+    /// The row with this offset as it is, whatever its checksum says. Blocks that cannot be read are zeros.
+    pub fn damaged_row(&self, topic: TopicId, partition: u16, offset: u64) -> Option<Row> {
+        let range = self.partitions().get(&(topic, partition))?;
+        let point =
+            range.index[range.index.partition_point(|point| point.base_offset <= offset).saturating_sub(1)];
+        let mut position = point.position;
+        let mut base_offset = point.base_offset;
+        while position < range.end && base_offset <= offset {
+            let header = self.read_or_zeros(position, ROW_HEADER_BYTES);
+            let bytes = ROW_HEADER_BYTES + u32_at(&header, 0) as usize;
+            if bytes == ROW_HEADER_BYTES || bytes > ROW_BYTES_MAX || position + bytes as u64 > range.end {
+                return None;
+            }
+            let raw = self.read_or_zeros(position, bytes);
+            // A file may skip offsets, but only a valid checksum can prove that.
+            let follows = |(row, _): (Row, u32)| (row.base_offset == base_offset).then_some(row);
+            let row = decode_row(raw.clone()).or_else(|| decode_unchecked(raw).and_then(follows))?;
+            if (row.base_offset..row.end_offset()).contains(&offset) {
+                return Some(row);
+            }
+            position += bytes as u64;
+            base_offset = row.end_offset();
+        }
+        None
+    }
+
+    fn read_or_zeros(&self, at: u64, bytes: usize) -> Bytes {
+        let mut raw = vec![0; bytes];
+        if self.shared.content.read_exact_at(&mut raw, at).is_err() {
+            for (at, sector) in (at..).step_by(SECTOR_BYTES).zip(raw.chunks_mut(SECTOR_BYTES)) {
+                if self.shared.content.read_exact_at(sector, at).is_err() {
+                    sector.fill(0);
+                }
+            }
+        }
+        raw.into()
     }
 
     pub fn meta(&self) -> SortedFileMeta {
@@ -291,6 +331,11 @@ impl<D: Disk> Rows<D> {
 fn decode_row(raw: Bytes) -> Option<Row> {
     let (header, batch) = raw.split_at(ROW_HEADER_BYTES);
     let computed = row_crc(header, batch);
+    decode_unchecked(raw).filter(|(_, stored)| *stored == computed).map(|(row, _)| row)
+}
+
+/// The row and its stored checksum.
+fn decode_unchecked(raw: Bytes) -> Option<(Row, u32)> {
     let mut reader = Reader::new(raw);
     let row = (|| {
         reader.u32("length")?;
@@ -301,9 +346,9 @@ fn decode_row(raw: Bytes) -> Option<Row> {
         let topic = TopicId(reader.u128("topic")?);
         let (base_offset, timestamp_ms) = (reader.u64("base offset")?, reader.u64("timestamp")?);
         let row = Row { topic, partition, base_offset, records, timestamp_ms, batch: reader.rest() };
-        Ok::<_, hcube_core::codec::DecodeError>((stored == computed).then_some(row))
+        Ok::<_, hcube_core::codec::DecodeError>((row, stored))
     })();
-    row.ok().flatten()
+    row.ok()
 }
 
 fn check_header(raw: &Bytes, id: SortedFileId) -> Result<(), SortedError> {

@@ -129,7 +129,8 @@ impl CommittedEntries {
                 replica_log.base = base.index;
                 replica_log.commit = replica_log.commit.max(base.index);
             }
-            Op::Destroy { .. } => _ = self.replica_logs.remove(&(at, shard)),
+            Op::Destroy { .. } | Op::Reset { .. } => _ = self.replica_logs.remove(&(at, shard)),
+            Op::DropSalvage(_) | Op::Note(_) => {}
         }
     }
 

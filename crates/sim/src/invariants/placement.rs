@@ -97,7 +97,11 @@ impl Placements {
                     machine.node
                 );
             }
-            Op::Append { .. } | Op::HardState { .. } => {}
+            Op::Append { .. }
+            | Op::HardState { .. }
+            | Op::Reset { .. }
+            | Op::DropSalvage(_)
+            | Op::Note(_) => {}
         }
     }
 

@@ -34,9 +34,8 @@ impl SeenReplicas {
     }
 
     pub fn on_write(&mut self, at: usize, op: &Op) {
-        match op {
-            Op::Base { replica, .. } => self.check_machine(at, *replica, "written"),
-            Op::Destroy { .. } | Op::Append { .. } | Op::HardState { .. } => {}
+        if let Op::Base { replica, .. } | Op::Reset { replica, .. } = op {
+            self.check_machine(at, *replica, "written");
         }
     }
 

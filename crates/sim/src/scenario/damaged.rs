@@ -57,6 +57,8 @@ impl DamagedRun {
     fn damage_all_replicas(&mut self) {
         self.publish(PEERS as u64 * DISTANCE);
         self.heal();
+        // A power failure within a second of the last write, with damage at the end of most logs, needs the administrator.
+        self.wait(2 * SECOND_US);
         let faults = &mut self.sim.streams.faults;
         let first =
             if once_in(faults, 2) { 0 } else { self.end - PEERS as u64 * DISTANCE } + 2 + faults.below(8);

@@ -1,13 +1,15 @@
-//! Scrubs, and the skipping of lost messages.
+//! Scrubs, and the accepting of losses.
 
-use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, SkipLost, StartScrub};
+use hcube_api::admin::{
+    LostMessages, LostOffsetRange, PeerScrub, ScrubStatus, SkipLost, SlotLoss, StartScrub,
+};
 use hcube_api::{Problem, json};
 use hcube_broker::damage::{DamageReport, LostRecords, RepairOrder};
 use hcube_broker::request::ask;
 use hcube_core::feature;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::settings::COMPACTED;
-use hcube_core::meta::{StoredSettings, Topic, TypedSettings};
+use hcube_core::meta::{LossChange, LossRecord, LostRange, Meta, StoredSettings, Topic, TypedSettings};
 use hcube_core::topic::{Name, slot_of};
 use http::StatusCode;
 
@@ -27,7 +29,19 @@ impl AdminService<'_> {
         let request: StartScrub = json::from_slice(body)?;
         self.check_cluster(request.cluster_id)?;
         let order = if request.accept_data_loss { RepairOrder::AcceptLoss } else { RepairOrder::Scrub };
-        Ok(response::json(StatusCode::OK, &self.order_repairs(order, request.node_id).await?))
+        let meta = self.broker.handle.meta();
+        let status = self.order_repairs(order, request.node_id).await?;
+        let ids: Vec<u64> =
+            meta.loss_records.iter().filter(|record| !record.is_accepted).map(|record| record.id).collect();
+        // Stuck replicas come first. The metadata may be among them.
+        if request.accept_data_loss
+            && !ids.is_empty()
+            && status.peers.iter().all(|peer| peer.stuck_replicas == 0)
+        {
+            tracing::warn!(losses = ids.len(), "accepting losses on request");
+            self.broker.request(Box::new(LossChange::Accept(ids))).await?;
+        }
+        Ok(response::json(StatusCode::OK, &status))
     }
 
     /// `POST /v1/topics/{topic}/skip-lost`
@@ -72,11 +86,17 @@ impl AdminService<'_> {
             match report {
                 Some(report) => {
                     status.peers.push(peer_scrub(label, node, &report));
+                    status.losses.extend(
+                        report.recovery.previews.iter().map(|record| slot_loss(&view.meta, record, true)),
+                    );
                     status.lost.extend(report.lost.into_iter().map(lost_messages));
                 }
                 None => status.unreachable.push(label),
             }
         }
+        let recorded = view.meta.loss_records.iter().filter(|record| !record.is_accepted);
+        status.losses.extend(recorded.map(|record| slot_loss(&view.meta, record, false)));
+        status.losses.sort_by_key(|loss| loss.slot);
         status.peers.sort_by(|one, other| one.label.cmp(&other.label));
         status.lost.sort();
         status.lost.dedup_by(|next, lost| {
@@ -116,6 +136,7 @@ fn peer_scrub(label: String, node: NodeId, report: &DamageReport) -> PeerScrub {
     peer.repaired_files = report.repaired;
     peer.untrusted_replicas = report.untrusted_replicas;
     peer.stuck_replicas = report.stuck_replicas;
+    peer.differing_replicas = report.recovery.differing_replicas;
     peer
 }
 
@@ -126,4 +147,25 @@ fn lost_messages(records: LostRecords) -> LostMessages {
     lost.first_offset = records.first;
     lost.end_offset = records.end;
     lost
+}
+
+/// Without the topics that were deleted since.
+fn slot_loss(meta: &Meta, record: &LossRecord, is_waiting: bool) -> SlotLoss {
+    let range = |&LostRange { partition: (topic, partition), first, end, is_exact }: &LostRange| {
+        let mut range = LostOffsetRange::default();
+        range.topic = meta.topic_by_id(topic)?.name.to_string();
+        range.partition = partition;
+        range.first_offset = first;
+        range.end_offset = end;
+        range.exact = is_exact;
+        Some(range)
+    };
+    let mut loss = SlotLoss::default();
+    loss.id = format!("{:016x}", record.id);
+    loss.slot = record.shard.slot();
+    loss.cause = record.cause.name().to_owned();
+    loss.waiting = is_waiting;
+    loss.ranges = record.ranges.iter().filter_map(range).collect();
+    loss.unlisted_ranges = record.unlisted;
+    loss
 }

@@ -7,9 +7,9 @@ use hcube_broker::request::NodeReport;
 use hcube_broker::{Illness, LinkQuality};
 use hcube_core::access::AccessAction;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::Meta;
+use hcube_core::meta::{LossRecord, Meta};
 use hcube_core::topic::Name;
-use hcube_health::{DataFacts, DiskFacts, LinkFact, LostOffsets, PeerFacts};
+use hcube_health::{DataFacts, DiskFacts, LinkFact, LossFacts, LostOffsets, PeerFacts};
 
 use super::cluster_view::ClusterView;
 use super::description::describe;
@@ -74,6 +74,17 @@ fn data_facts(meta: &Meta, caller: &Caller, damage: &DamageReport) -> DataFacts 
         first: records.first,
         last: records.end.saturating_sub(1),
     };
+    let loss = |record: &LossRecord| {
+        let topics = record.ranges.iter().filter_map(|range| meta.topic_by_id(range.partition.0));
+        LossFacts {
+            cause: record.cause,
+            slot: record.shard.slot(),
+            topics: topics
+                .filter(|topic| may_see(topic.name.clone()))
+                .map(|topic| topic.name.to_string())
+                .collect(),
+        }
+    };
     DataFacts {
         damaged: damage.waiting,
         untrusted_replicas: damage.untrusted_replicas,
@@ -81,5 +92,8 @@ fn data_facts(meta: &Meta, caller: &Caller, damage: &DamageReport) -> DataFacts 
         repaired: damage.repaired,
         lost: damage.lost.iter().map(lost).collect(),
         scrub_overdue_ms: damage.scrub.overdue_ms,
+        differing_replicas: damage.recovery.differing_replicas,
+        went_back: damage.recovery.old_disks > 0,
+        losses: meta.loss_records.iter().filter(|record| !record.is_accepted).map(loss).collect(),
     }
 }

@@ -51,6 +51,14 @@ pub(crate) enum Origin {
     Repair,
     /// This peer, which asks a node about a shard whose log is damaged here.
     Witness(ShardId, NodeId),
+    /// The same, to find out what is lost.
+    Survey(ShardId, NodeId),
+    /// This peer, which compares its replica with that of a node.
+    Comparison(ShardId, NodeId),
+    /// This peer, which has the metadata record the loss with this ID.
+    Loss(u64),
+    /// This peer, whose disk is full, and which asks the leader of a slot what is deleted.
+    Freeing(ShardId),
     /// The archiver of this peer, with its own ID for the call.
     Archiver(u64),
 }

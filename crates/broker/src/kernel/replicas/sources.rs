@@ -1,6 +1,7 @@
 //! Where the local replica has the records of some offsets.
 
 use hcube_core::ids::ShardId;
+use hcube_core::record::Batch;
 
 use super::Replicas;
 use crate::command::{PartitionId, batch_of};
@@ -89,6 +90,11 @@ impl Replicas {
                 let file = *self.slots.get(&shard)?.files.get(&id)?;
                 Some(BatchSource::File { file, end: chunk.end, newest_ms: timestamp_ms })
             }
+            // The entry of a loss has no batch.
+            ChunkLocation::Log(_) if chunk.is_hole() => {
+                let batch = Batch::hole(u32::try_from(chunk.holes).ok()?).bytes().clone();
+                Some(BatchSource::Memory(StoredBatch { base_offset, timestamp_ms, batch }))
+            }
             ChunkLocation::Log(index) => match self.shards.locate(shard, index)? {
                 hcube_consensus::Located::Memory(entry) => {
                     let batch = batch_of(&entry).expect("chunks in the log are publish commands");
@@ -102,7 +108,7 @@ impl Replicas {
     /// Where to read a chunk on disk, if it is in the log and written.
     pub fn log_source(&self, shard: ShardId, chunk: &Chunk) -> Option<BatchSource> {
         let ChunkLocation::Log(index) = chunk.location else { return None };
-        let position = self.shards.position(shard, index)?;
+        let position = self.shards.position(shard, index).filter(|_| !chunk.is_hole())?;
         Some(BatchSource::Log { base_offset: chunk.first, timestamp_ms: chunk.timestamp_ms, position })
     }
 }

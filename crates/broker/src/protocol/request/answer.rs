@@ -174,6 +174,7 @@ answers! {
     Witness(Box<LogWitness>),
     Archive(ArchiveOutcome),
     ArchiveRound(RoundAnswer),
+    DamagedBatch(Option<StoredBatch>),
 }
 
 /// [`Answer::Group`] or [`Answer::EstimatedGroup`].

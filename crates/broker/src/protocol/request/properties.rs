@@ -119,7 +119,8 @@ impl Request {
             }
             Self::Coordinate { is_read: true, .. } => read("kafka-group", ServedBy::Leader),
             Self::Coordinate { is_read: false, .. } => idempotent_write("kafka-group"),
-            Self::Repair { node, .. } | Self::WitnessLog { node, .. } => {
+            Self::ReportLoss { .. } | Self::ChangeLosses(_) => idempotent_write("repair"),
+            Self::Repair { node, .. } | Self::WitnessLog { node, .. } | Self::FetchDamaged { node, .. } => {
                 read("repair", ServedBy::Node(*node))
             }
             Self::NodeGroups { node } => read("node-groups", ServedBy::Node(*node)),
@@ -170,6 +171,7 @@ impl Request {
             | Self::EndTransaction(_)
             | Self::OpenTransactions { .. } => feature::TRANSACTIONS,
             Self::Repair { .. } | Self::WitnessLog { .. } => feature::REPAIR,
+            Self::FetchDamaged { .. } | Self::ReportLoss { .. } | Self::ChangeLosses(_) => feature::LOSSES,
             Self::NodeLoad { .. } => feature::BALANCING,
             Self::NodeHealth { .. } | Self::NodeTopics { .. } => feature::HEALTH_REPORTS,
             Self::PauseCommits { .. } | Self::ResumeCommits { .. } | Self::SlotEnds { .. } => feature::CUTS,
@@ -226,6 +228,7 @@ impl Request {
             | Self::Archive(_)
             | Self::ChangeArchive(_)
             | Self::ArchiveRound { .. }
+            | Self::ChangeLosses(_)
             | Self::NodeGroups { .. } => ShardId::META,
             Self::Publish { topic, partition, .. }
             | Self::Pull(Pull { topic, partition, .. })
@@ -243,11 +246,12 @@ impl Request {
             Self::RegisterPublisher { name, .. } | Self::UnregisterPublisher { name } => {
                 slot_of_client(name, meta.slots).into()
             }
-            Self::FetchRecords { shard, .. } => *shard,
+            Self::FetchRecords { shard, .. } | Self::FetchDamaged { shard, .. } => *shard,
             Self::SlotOffsets { slot, .. }
             | Self::SlotEnds { slot, .. }
             | Self::PauseCommits { slot, .. }
             | Self::ResumeCommits { slot, .. }
+            | Self::ReportLoss { slot, .. }
             | Self::ListTransactions { slot, .. } => (*slot).into(),
             Self::Transact { id, .. } | Self::QueryTransaction { id, .. } => id.slot(meta.slots).into(),
             Self::PublishInTransaction(publish) => {

@@ -54,13 +54,13 @@ impl RecoveringCluster {
     /// Three peers. With `may_be_larger`, half of the seeds have a fourth one, and read replicas of the first topic.
     pub fn found(scenario: &Scenario, may_be_larger: bool) -> Self {
         let peers = if may_be_larger && scenario.seed % 2 == 1 { 4 } else { 3 };
-        let mut sim = simulation(scenario, |setup| {
+        let sim = simulation(scenario, |setup| {
             setup.meta = initial_meta(peers, SLOTS, 3, 1);
             setup.meta.feature_level = NEW_LEVEL;
             setup.wrong_clock = None;
             setup.edges_only = false;
         });
-        sim.is_recovering = true;
+
         let mut run = Self {
             sim,
             topics: Vec::new(),
@@ -170,18 +170,34 @@ impl RecoveringCluster {
         (Request::Publish { topic: topic.clone(), partition, batch }, value)
     }
 
+    /// Returns the index of the message, or describes the response.
+    pub fn try_publish(&mut self, topic: &TopicRef, partition: u16, bytes: usize) -> Result<usize, String> {
+        let (request, value) = self.message(topic, partition, bytes);
+        let result = self.attempt(&request);
+        let Some(Ok(Answer::Published { base_offset, .. })) = result else {
+            return Err(format!("{result:?}"));
+        };
+        self.acknowledged.push(AcknowledgedMessage {
+            partition: (topic.id, partition),
+            offset: base_offset,
+            value,
+        });
+        Ok(self.acknowledged.len() - 1)
+    }
+
     /// Publishes until a message is acknowledged. Returns its index. Each value is stored at most once.
     pub fn publish(&mut self, topic: &TopicRef, partition: u16, bytes: usize) -> usize {
         let end_us = self.sim.time_us + HEALING_US;
         loop {
-            let (request, value) = self.message(topic, partition, bytes);
-            let result = self.attempt(&request);
-            if let Some(Ok(Answer::Published { base_offset, .. })) = result {
-                let partition = (topic.id, partition);
-                self.acknowledged.push(AcknowledgedMessage { partition, offset: base_offset, value });
-                return self.acknowledged.len() - 1;
+            match self.try_publish(topic, partition, bytes) {
+                Ok(index) => return index,
+                Err(result) => check!(
+                    "publishes are not rejected",
+                    self.sim.time_us < end_us,
+                    "{result}; {}",
+                    self.sim.describe(self.shard((topic.id, partition)))
+                ),
             }
-            check!("publishes are not rejected", self.sim.time_us < end_us, "{result:?}");
             self.wait(SECOND_US / 10);
         }
     }

@@ -29,7 +29,7 @@ pub(super) fn fill_and_delete(run: &mut RecoveringCluster) {
             ends[usize::from(partition)] = base_offset + 1;
         }
         if number % 10 == 0 {
-            run.publish(&run.topics[0].clone(), 0, 100);
+            let _refused_by_a_full_leader = run.try_publish(&run.topics[0].clone(), 0, 100);
         }
     }
     match run.sim.streams.faults.below(3) {
@@ -56,7 +56,17 @@ pub(super) fn fill_and_delete(run: &mut RecoveringCluster) {
     let end_us = run.sim.time_us + HEALING_US;
     run.start_all(SECOND_US);
     while run.sim.machines[at].peer().is_none_or(|peer| peer.status().disk_full) {
-        check!("deleting frees space", run.sim.time_us < end_us, "{:?}; {:?}", run.reports(), disk.files());
+        check!(
+            "deleting frees space",
+            run.sim.time_us < end_us,
+            "{:?}; {:?}",
+            run.sim.machines[at].process().map(|process| (
+                process.stuck,
+                disk.free_bytes(),
+                process.log.stats()
+            )),
+            disk.files()
+        );
         run.wait(SECOND_US);
     }
     run.recover();

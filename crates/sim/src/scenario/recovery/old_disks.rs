@@ -99,6 +99,8 @@ pub(super) fn restore_unnoticed(run: &mut RecoveringCluster) {
     run.reassigned = run.doomed.clone();
     run.sim.invariants.is_suspended = true;
     run.crash_all();
+    // No pulse of the lost time is still on its way.
+    run.wait(2 * SECOND_US);
     for old in snapshots {
         run.sim.restore_disk(old.at, old.disk);
         run.sim.start(old.at);

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hcube_broker::Answer;
 use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_core::ids::NodeId;
+use hcube_core::meta::{LossCause, LossRecord, LostRange};
 
 use super::cluster::{AcknowledgedMessage, RecoveringCluster, SECOND_US};
 use crate::clients::pull;
@@ -82,11 +83,30 @@ impl RecoveringCluster {
                 found.is_none() || self.reassigned.contains(&index),
                 "{place} has another message"
             );
-            check!("each loss is named", self.is_named(message), "{place} is lost in silence");
+            check!(
+                "each loss is named",
+                self.is_named(message, self.reassigned.contains(&index)),
+                "{place} is lost in silence"
+            );
         }
     }
 
-    fn is_named(&self, _message: &AcknowledgedMessage) -> bool {
-        !self.previews.is_empty()
+    /// Whether the metadata has a record with this offset. An administrator has seen it before accepting damage. If all replicas went
+    /// back unnoticed, only that can be known later.
+    fn is_named(&self, message: &AcknowledgedMessage, was_unnoticed: bool) -> bool {
+        let has_offset = |range: &LostRange| {
+            range.partition == message.partition && (range.first..range.end).contains(&message.offset)
+        };
+        let lists = |record: &LossRecord| record.ranges.iter().any(has_offset);
+        let meta = self.sim.machines.iter().find_map(|machine| machine.peer()).expect("peers run").meta();
+        let mut previews = self.previews.iter().flat_map(|report| &report.recovery.previews);
+        let placement = self.placement(self.shard(message.partition));
+        let is_forgotten = was_unnoticed
+            && placement.replicas().all(|replica| self.sim.machines[self.machine(replica.node)].was_restored);
+        meta.loss_records.iter().any(|record| match record.cause {
+            LossCause::Damage => lists(record) && previews.any(lists),
+            LossCause::OldDisks => lists(record) || is_forgotten,
+            _ => lists(record),
+        })
     }
 }
