@@ -376,7 +376,7 @@ mod tests {
         let mut raw = Vec::new();
         header.encode(&mut raw, Salt::new(7, 1), segment::HEADER_BYTES, [payload, &[]]);
         file.write_at(&raw, segment::HEADER_BYTES.into()).unwrap();
-        scan(&disk, 7, &[1])
+        scan(&disk, 7, &[1], None)
     }
 
     #[test]

@@ -30,5 +30,5 @@ pub use fault_kind::FaultKind;
 pub use report::{ArchiveRunReport, CompactionReport, RunReport, TransactionReport};
 pub use scenario::{
     ArchiveDisaster, RecoveryDisaster, Scenario, run, run_archived, run_compacted, run_damaged, run_recovery,
-    run_transactional, run_with_background_work, run_with_ill_peer,
+    run_transactional, run_with_background_work, run_with_erased_tombstone, run_with_ill_peer,
 };

@@ -36,7 +36,7 @@ pub use background::run_with_background_work;
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;
 pub use ill_peer::run_with_ill_peer;
-pub use recovery::{RecoveryDisaster, run_recovery};
+pub use recovery::{RecoveryDisaster, run_recovery, run_with_erased_tombstone};
 pub use transactional::run_transactional;
 
 /// Parameters of a run.

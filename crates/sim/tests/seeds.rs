@@ -249,6 +249,16 @@ fn recoveries_lose_the_least_and_name_it() {
 }
 
 #[test]
+fn a_replica_whose_tombstone_is_damaged_returns_untrusted_and_goes_again() {
+    let runs = run_all(seeds().div_ceil(50).max(4), hcube_sim::run_with_erased_tombstone);
+    assert_all_happened(
+        "tombstones",
+        runs.len(),
+        &[("returned replicas", runs.iter().map(|is_back| u64::from(*is_back)).sum())],
+    );
+}
+
+#[test]
 fn runs_are_reproducible() {
     for seed in [1, 2, 7] {
         let scenario = Scenario::from_seed(seed);

@@ -74,6 +74,10 @@ impl SlotUpload<'_> {
         let state = self.slot.partition(id).expect("the copies are aligned");
         let copy = self.catalog.copies.get_mut(&key).expect("the copies are aligned");
         let aborted = state.aborted().map(|list| list.within(&(0..u64::MAX))).unwrap_or_default();
+        let passed =
+            state.open_records().filter(|_| failpoints::is_enabled(Failpoint::OpenRecordsNotArchived));
+        let aborted =
+            aborted.and(passed.filter(|records| records.end <= state.compaction().decision.clear_below));
         let end = state.next_offset();
         let mut is_spoiled = false;
         while copy.end < end {

@@ -434,4 +434,29 @@ mod tests {
             let _ = Frame::decode(random.into());
         }
     }
+
+    #[test]
+    fn what_level_5_adds_reaches_the_receiver() {
+        use crate::damage::{DamageReport, LogWitness};
+        let mark = crate::LogMark { generation: 1, run: 2, position: Default::default() };
+        let pulse =
+            Pulse { marks: PulseMarks { yours: Some(mark), ..PulseMarks::default() }, ..Pulse::default() };
+        let recovery = RecoveryReport { differing_replicas: 3, ..RecoveryReport::default() };
+        let details = Some(Box::new(WitnessDetails { is_rewound: true, ..WitnessDetails::default() }));
+        let answers = [
+            Answer::Damage(Box::new(DamageReport { recovery, ..DamageReport::default() })),
+            Answer::Witness(Box::new(LogWitness { details, ..LogWitness::default() })),
+        ];
+        let response = |answer| {
+            Frame::Response(ForwardedResponse {
+                id: 1,
+                result: Ok(answer),
+                path: Vec::new(),
+                format: FrameFormat::Sections,
+            })
+        };
+        for frame in answers.map(response).into_iter().chain([Frame::Pulse(pulse)]) {
+            assert_eq!(Frame::decode(frame.encode().into()), Ok(frame));
+        }
+    }
 }

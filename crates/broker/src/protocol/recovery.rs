@@ -138,7 +138,17 @@ mod tests {
             members: (1..=6).map(NodeId).collect(),
             links: Vec::new(),
             unknown_nodes: Vec::new(),
+            floor: (0, 0),
         }
+    }
+
+    #[test]
+    fn an_untrusted_replica_votes_for_a_log_that_reaches_its_floor() {
+        let mut all = statuses(&[1, 2, 3, 6]);
+        get_mut(&mut all, 2).floor = (3, 40);
+        assert_eq!(choose(&[4, 5], &all), Err(RecoveryError::Electable(NodeId(1))));
+        get_mut(&mut all, 2).floor = (3, 41);
+        assert_eq!(choose(&[4, 5], &all), Ok(NodeId(1)));
     }
 
     fn statuses(nodes: &[u64]) -> MetadataStatuses {

@@ -54,10 +54,14 @@ mod tests {
                     LogWitness { certainty: *certainty, seen: (2, 10 - node), ..LogWitness::default() },
                 )
             };
-            floor(&founded(peers).metadata, &(1..).zip(certainties).map(witness).collect())
+            let witnesses: Vec<_> = (1..).zip(certainties).map(witness).collect();
+            floor(
+                &founded(peers).metadata,
+                &witnesses.iter().map(|(node, witness)| (*node, witness)).collect(),
+            )
         };
         assert_eq!(floor_of(3, &[Unknown, Exact, Exact]), Some((2, 9)));
-        assert_eq!(floor_of(3, &[Likely, Likely, Unknown]), Some((2, 9)));
+        assert_eq!(floor_of(3, &[Likely, Likely, Exact]), None, "a guess proves nothing");
         assert_eq!(floor_of(3, &[Unknown, Unknown, Exact]), None);
         assert_eq!(floor_of(3, &[Unknown, Exact]), None, "the third disk is lost");
         assert_eq!(floor_of(1, &[Likely]), None);

@@ -25,6 +25,10 @@ use crate::slot::SlotStateMachine;
 const TIMEOUT_MS: u64 = 2_000;
 /// The kind of an entry that is no change of the configuration.
 const NORMAL: u8 = 0;
+/// The hole for an unknown end grows with the time since the last publish. So a second restore of the same snapshots passes the offsets
+/// that the first one has assigned. The growth begins again after a month, which limits the size.
+const OFFSETS_PER_MS: u64 = 100;
+const CYCLE_MS: u64 = 30 * 86_400_000;
 
 /// How far the log must reach.
 #[derive(Debug, Clone, Copy)]
@@ -114,7 +118,10 @@ impl Survey {
             self.ask(cx);
             return None;
         }
-        let unknown_end = self.loss(LostEntries::UNKNOWN_OFFSETS, Vec::new());
+        let idle_ms =
+            cx.env.now.wall_ms.saturating_sub(self.slot.as_ref().map_or(0, SlotStateMachine::timestamp_ms));
+        let unknown_end =
+            self.loss(LostEntries::UNKNOWN_OFFSETS + idle_ms % CYCLE_MS * OFFSETS_PER_MS, Vec::new());
         let mut preview = LossRecord::new(self.id, self.shard, self.cause(), Vec::new());
         let entries = std::mem::take(&mut self.entries);
         if !self.goal.is_certain || self.last.1 == 0 {

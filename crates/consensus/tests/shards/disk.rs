@@ -56,6 +56,7 @@ impl SimulatedDisk {
                 }
                 return positions;
             }
+            Op::Reset { .. } | Op::DropSalvage(_) | Op::Note(_) => unreachable!("only a peer writes these"),
             Op::HardState { hard_state, .. } => {
                 let stored = self.stored.as_mut().expect("only a replica has a hard state");
                 assert!(hard_state.term >= stored.hard_state.term, "terms never decrease");

@@ -83,7 +83,7 @@ fn a_replica_is_destroyed_and_replaced_in_one_write() {
         Op::Destroy { replica, .. } => ("destroy", replica.0),
         Op::Base { replica, base, .. } => ("base", replica.0 + base.index),
         Op::HardState { hard_state, .. } => ("hard state", hard_state.term),
-        Op::Append { .. } => ("append", 0),
+        Op::Append { .. } | Op::Reset { .. } | Op::DropSalvage(_) | Op::Note(_) => ("other", 0),
     };
     assert_eq!(
         write.ops.iter().map(shape).collect::<Vec<_>>(),

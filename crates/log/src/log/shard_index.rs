@@ -74,6 +74,7 @@ mod tests {
         let base = LogPosition { segment: 1, offset: 64, length: 0 };
         let (replica, hard_state, runs) = (ReplicaId(1), None, Vec::new());
         let mut shard = ShardIndex {
+            last_term: 0,
             replica,
             content: Arc::new(Base { index: 3, term: 1, ..Base::default() }),
             base,

@@ -8,4 +8,5 @@ mod full;
 mod model;
 mod random;
 mod recycled;
+mod rewind;
 mod validation;

@@ -74,6 +74,7 @@ impl State {
                 let base = Base { keep_tail: true, ..base.clone() };
                 self.shards.insert(*shard, ModelShard { replica: *replica, hard_state, base, entries });
             }
+            Op::Reset { .. } | Op::DropSalvage(_) | Op::Note(_) => unreachable!("`rewind.rs` tests these"),
             Op::Destroy { shard, replica } => {
                 self.tombstones.insert((*shard, *replica));
                 if self.shards.get(shard).is_some_and(|held| held.replica == *replica) {

@@ -51,6 +51,10 @@ pub(super) fn flip(sim: &mut Simulation, admin: &mut Administrator, at: usize) -
             sim.machines[at].damaged.extend(hit);
             sim.start(at);
         }
+        Effect::Records => {
+            sim.machines[at].is_injured = true;
+            sim.start(at);
+        }
         Effect::WholeDisk => {
             sim.machines[at].corrupted = true;
             sim.machines[at].lost = true;
@@ -65,6 +69,8 @@ pub(super) fn flip(sim: &mut Simulation, admin: &mut Administrator, at: usize) -
 enum Effect {
     /// These replicas are damaged.
     Replicas(Vec<ReplicaId>),
+    /// Flushed records in a pinned segment are damaged. The scan skips those, and a repair restores them.
+    Records,
     /// The whole disk is unusable.
     WholeDisk,
 }
@@ -100,9 +106,13 @@ fn effect(sim: &Simulation, at: usize, bit: &Bit) -> Option<Effect> {
         Some(damage) => damage.shards.keys().copied().collect(),
         None => BTreeSet::new(),
     };
-    // The scan skips the flushed records of a pinned segment. Only `injury` keeps track of their copies.
     if unreadable_slots(&damaged, &log, &after).iter().any(|shard| !shards.contains(shard)) {
-        return None;
+        // With edges only, the feature level stays too low to tell when the disk is whole again.
+        return (after.damage.is_none()
+            && after.shards == before.shards
+            && sim.may_lose(at)
+            && !sim.edges_only)
+            .then_some(Effect::Records);
     }
     let others_stay = before
         .shards

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use hcube_archive::Checkpoint;
 use hcube_broker::command::SlotCommand;
 use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::PartitionState;
+use hcube_broker::slot::{PartitionState, TransactionRecords};
 use hcube_broker::start::GENESIS_INDEX;
+use hcube_broker::transaction::{TransactionMark, TransactionalId};
 use hcube_broker::{PartitionId, Peer};
 use hcube_core::ids::ShardId;
 use hcube_core::meta::MetaCommand;
@@ -127,10 +128,36 @@ impl LogHistory {
                     "checkpoint {number} has {found:?} in place of {state:?}"
                 );
                 if let Some(all) = truth.records.get(&id) {
-                    check_records(id, state, all, &slot.records[&id]);
+                    let open = state
+                        .open_transactions()
+                        .iter()
+                        .filter(|open| self.is_aborted_later(committed, *shard, id, &open.head.id));
+                    let doomed: Vec<_> = open.filter_map(|open| open.records).collect();
+                    check_records(id, state, &doomed, all, &slot.records[&id]);
                 }
             }
         }
+    }
+
+    /// Whether the committed entries after the truth end an open transaction with an abort.
+    fn is_aborted_later(
+        &self,
+        committed: &CommittedEntries,
+        shard: ShardId,
+        of: PartitionId,
+        transaction: &TransactionalId,
+    ) -> bool {
+        let later = self.commands.range((shard, self.applied[&shard] + 1, 0)..=(shard, u64::MAX, u64::MAX));
+        let mut later = later.filter(|((_, index, term), _)| committed.term(shard, *index) == Some(*term));
+        let commits =
+            later.find_map(|(_, data)| match SlotCommand::decode(data.clone()).expect("a valid command") {
+                SlotCommand::Publish { partition, mark: Some(mark), .. } if partition == of => match *mark {
+                    TransactionMark::End { id, commits } if id == *transaction => Some(commits),
+                    _ => None,
+                },
+                _ => None,
+            });
+        commits == Some(false)
     }
 
     fn apply(&mut self, committed: &CommittedEntries, shard: ShardId, last: u64) {
@@ -165,7 +192,14 @@ fn is_same_state(one: &PartitionState, other: &PartitionState) -> bool {
     values(one) == values(other) && one.groups().eq(other.groups())
 }
 
-fn check_records(id: PartitionId, state: &PartitionState, all: &ProducedRecords, found: &ProducedRecords) {
+/// `doomed` has the open transactions that abort later.
+fn check_records(
+    id: PartitionId,
+    state: &PartitionState,
+    doomed: &[TransactionRecords],
+    all: &ProducedRecords,
+    found: &ProducedRecords,
+) {
     let aborted = state.aborted().map(|list| list.within(&(0..u64::MAX))).unwrap_or_default();
     let decision = state.compaction().decision;
     let mut successors = BTreeMap::new();
@@ -180,11 +214,10 @@ fn check_records(id: PartitionId, state: &PartitionState, all: &ProducedRecords,
             );
             continue;
         }
-        // It may have been aborted and cleared between capture and upload. If it commits instead, later checkpoints fail this check.
-        let mut open = state.open_transactions().iter().filter_map(|open| open.records.as_ref());
+        // It may have been cleared between capture and upload.
         if restored.is_none()
             && *offset < decision.clear_below
-            && open.any(|open| open.producer == *producer && (open.first..open.end).contains(offset))
+            && doomed.iter().any(|open| open.producer == *producer && (open.first..open.end).contains(offset))
         {
             continue;
         }

@@ -7,9 +7,11 @@ mod groups;
 mod lost_disks;
 mod old_disks;
 mod outcome;
+mod tombstone;
 
 use super::Scenario;
 use cluster::RecoveringCluster;
+pub use tombstone::run_with_erased_tombstone;
 
 /// What happens to the hypercube.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,10 +7,12 @@ mod retries;
 
 use std::path::{Path, PathBuf};
 
+use hcube_broker::command::LostEntries;
 use hcube_broker::request::{Pull, StartPosition, StoredBatch, TopicRef};
 use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::{Incarnation, ProducerId, TopicId, Vertex};
 use hcube_core::meta::{Change, NewMember};
+use hcube_core::meta::{LossCause, LostRange};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Retention;
 
@@ -124,9 +126,9 @@ fn reads_cover_sorted_files_and_the_log_and_reject_offsets_out_of_range() {
     assert_eq!(pull(&mut peer, StartPosition::Offset(u64::MAX)), Err(error));
 }
 
-/// A data directory written at feature level 1.
-fn golden() -> PathBuf {
-    PathBuf::from("tests/golden/level_1")
+/// A data directory that was written at a feature level.
+fn golden(level: u32) -> PathBuf {
+    PathBuf::from(format!("tests/golden/level_{level}"))
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -141,25 +143,57 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Opens a data directory from the repository, to detect incompatible changes of the formats. `HCUBE_BLESS=1` writes it
-/// again, which is only allowed for a new feature level.
+fn open_golden(level: u32) -> (SinglePeer, tempfile::TempDir) {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    copy(&golden(level), dir.path());
+    (SinglePeer::open(dir.path()), dir)
+}
+
+/// Opens a data directory from the repository, to detect incompatible changes of the formats.
 #[test]
 fn the_golden_data_directory_opens() {
-    if std::env::var_os("HCUBE_BLESS").is_some() {
-        let _absent = std::fs::remove_dir_all(golden());
-        std::fs::create_dir_all(golden()).expect("write to disk");
-        let mut peer = SinglePeer::bootstrap(&golden());
-        create(&mut peer);
-        publish_all(&mut peer, (0..20).step_by(2));
-        peer.flush();
-        publish_all(&mut peer, (20..30).step_by(2));
-    }
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    copy(&golden(), dir.path());
-    let mut peer = SinglePeer::open(dir.path());
+    let (mut peer, _dir) = open_golden(1);
     assert_content(&mut peer, 0, 30);
     publish_all(&mut peer, std::iter::once(30));
     assert_content(&mut peer, 28, 32);
+}
+
+/// Reports that offsets up to `end` were assigned in another history.
+fn lose(peer: &mut SinglePeer, id: u64, first: u64, end: u64) {
+    let ranges = vec![LostRange { partition: (topic().id, 0), first, end, is_exact: true }];
+    let lost = Box::new(LostEntries {
+        id,
+        cause: LossCause::Fork,
+        topics_version: topic().version,
+        offsets: 0,
+        ranges,
+    });
+    let slot = hcube_core::topic::slot_of(&topic().name, 0, peer.meta().0.slots);
+    peer.request(Request::ReportLoss { slot, lost }).expect("the loss is committed");
+    peer.wait(2_000);
+}
+
+/// It has a note, histories and losses, both in bases and in entries. `HCUBE_BLESS=1` writes it again, which is only allowed until
+/// that level is released.
+#[test]
+fn the_golden_data_directory_with_losses_opens() {
+    let level = hcube_core::feature::LOSSES;
+    if std::env::var_os("HCUBE_BLESS").is_some() {
+        let _absent = std::fs::remove_dir_all(golden(level));
+        std::fs::create_dir_all(golden(level)).expect("write to disk");
+        let mut peer = SinglePeer::bootstrap(&golden(level));
+        create(&mut peer);
+        publish_all(&mut peer, (0..20).step_by(2));
+        lose(&mut peer, 1, 10, 100);
+        peer.flush();
+        lose(&mut peer, 2, 100, 1_000);
+    }
+    let (mut peer, _dir) = open_golden(level);
+    assert_content(&mut peer, 0, 20);
+    assert!(matches!(publish(&mut peer, 20), Ok(Answer::Published { base_offset: 1_000, .. })));
+    let (meta, _) = peer.meta();
+    assert_eq!(meta.loss_records.iter().map(|record| record.ranges[0].end).collect::<Vec<_>>(), [100, 1_000]);
+    assert!(!meta.history.is_empty());
 }
 
 /// The empty entry carries the commit index of the change to every possible leader.

@@ -75,10 +75,19 @@ pub(super) fn restore_several(run: &mut RecoveringCluster) {
         }
     }
     run.sim.invariants.is_suspended = true;
-    run.crash_all();
-    snapshots.into_iter().for_each(|old| run.sim.restore_disk(old.at, old.disk));
-    run.start_all(8 * SECOND_US);
-    run.interrupt();
+    let restores_twice = snapshots.len() == run.sim.machines.len() && once_in(&mut run.sim.streams.faults, 2);
+    for attempt in 0..=u8::from(restores_twice) {
+        if attempt > 0 {
+            run.recover();
+            let first = run.acknowledged.len();
+            run.publish_rounds(3);
+            run.doomed.extend(first..run.acknowledged.len());
+        }
+        run.crash_all();
+        snapshots.iter().for_each(|old| run.sim.restore_disk(old.at, old.disk.fork()));
+        run.start_all(8 * SECOND_US);
+        run.interrupt();
+    }
 }
 
 /// No running peer can know that the disks went back. The last peer returns with another history.
