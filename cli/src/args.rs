@@ -430,6 +430,7 @@ mod tests {
             "hcube bench --peers 8",
             "hcube --hypercube demo publish quakes hello",
             "hcube subscribe quakes --context kind -n shop",
+            "hcube verify --rollback --full-disk --kill --damage",
             "hcube verify --hypercube demo --duration 30s",
             "hcube topic list --endpoint https://a:1 --ca-file ca.crt --token-file token",
             "hcube --token-file t cluster members --admin https://a:1 --ca-file ca.crt",

@@ -28,6 +28,7 @@ mod launch;
 mod membership;
 mod resize;
 
+pub use launch::SEGMENT_BYTES;
 pub use membership::Started;
 pub use resize::{RESIZE_INTERVAL, ResizeStep, StepOutcome, pending_slots};
 

@@ -38,6 +38,16 @@ impl PeerProcess {
         !has_ended(self.pid) && Self::of(self.pid).as_ref() == Some(self)
     }
 
+    /// Whether a signal has stopped all threads: field 3 of `/proc/PID/task/TID/stat` (proc(5)).
+    pub fn is_stopped(&self) -> bool {
+        let is_stopped = |thread: fs::DirEntry| {
+            let text = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            text.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('T'))
+        };
+        fs::read_dir(format!("/proc/{}/task", self.pid))
+            .is_ok_and(|threads| threads.flatten().all(is_stopped))
+    }
+
     /// Whether the process runs this program, or a copy with the same contents. `known` caches comparisons.
     pub fn runs(&self, program: &Path, known: &mut Vec<(FileId, bool)>) -> bool {
         // The link leads to the original file, even after it was replaced or deleted.

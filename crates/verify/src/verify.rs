@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use hcube_api::topics::{CreateTopic, Partitions};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::Output;
@@ -22,7 +22,9 @@ mod args;
 mod check;
 mod cuts;
 mod damage;
+mod data_dir;
 mod final_read;
+mod full_disk;
 mod history;
 mod injury;
 mod kafka;
@@ -33,14 +35,18 @@ mod nemesis;
 mod outage;
 mod proxy;
 mod readers;
+mod recovery;
 mod report;
 mod restore;
+mod rollback;
 mod schedule;
+mod tmpfs;
 mod transactions;
 
 pub use args::VerifyArgs;
 use check::Violations;
 use damage::DamageFault;
+use full_disk::FullDiskFault;
 use history::{History, PartitionKey};
 use kafka::KafkaProducer;
 use keys::{KeyLoad, KeysReport};
@@ -50,7 +56,9 @@ use proxy::Proxies;
 use readers::{ReadSampler, Subscription};
 use report::Report;
 use restore::RestoreCheck;
+use rollback::RollbackFault;
 use schedule::FaultKinds;
+use tmpfs::PeerTmpfs;
 use transactions::TransactionLoad;
 
 /// Every topic is read with all transports.
@@ -85,6 +93,8 @@ pub async fn run(args: VerifyArgs, connection: &Connection, output: &Output) -> 
     } else {
         let is_local_only = args.scale.is_some()
             || args.damage.is_some()
+            || args.rollback
+            || args.full_disk
             || args.peers.is_some()
             || args.tls
             || args.kafka
@@ -118,8 +128,10 @@ async fn run_local(
     let dir =
         tempfile::Builder::new().prefix("hcube-verify-").tempdir().context("cannot create a directory")?;
     let min = args.scale.map_or_else(|| args.peers.unwrap_or(PEERS), |scale| scale.min);
-    if args.damage.is_some() && min < 3 {
-        bail!("--damage needs at least 3 peers, so that good copies remain");
+    for (option, is_set) in
+        [("--damage", args.damage.is_some()), ("--rollback", args.rollback), ("--full-disk", args.full_disk)]
+    {
+        ensure!(!is_set || min >= 3, "{option} needs at least 3 peers, so that good copies remain");
     }
     let max = args.scale.map_or(min, |scale| scale.max);
     let options = FleetOptions {
@@ -129,6 +141,7 @@ async fn run_local(
         ..FleetOptions::default()
     };
     let fleet = Fleet::open_or_create(dir.path(), options, Lifetime::Attached).await?;
+    let disk = args.full_disk.then(|| full_disk::mount(&fleet)).transpose()?;
     let mut fleet = if kinds.partition { fleet.proxied() } else { fleet };
     let proxies = if kinds.partition {
         let peers = (0..max).map(|vertex| (Vertex(vertex), fleet.ports(Vertex(vertex))));
@@ -148,16 +161,22 @@ async fn run_local(
     let nemesis = Nemesis::new(fleet, proxies, min, output);
     let timeout = args.duration * 3 + EXTRA_TIME + Duration::from_secs(args.damage.unwrap_or(0).into());
     let finished = tokio::select! {
-        finished = run_faults(args, kinds, seed, &nemesis, dir.path(), output) => finished,
+        finished = run_faults(args, kinds, seed, &nemesis, disk.as_ref(), dir.path(), output) => finished,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
         () = tokio::time::sleep(timeout) => Err(anyhow::anyhow!("timed out after {} s", timeout.as_secs())),
     };
     let stopped = nemesis.stop_all().await;
+    let keep = |dir: tempfile::TempDir| {
+        if let Some(Err(error)) = disk.as_ref().map(PeerTmpfs::persist) {
+            output.info(format_args!("the data in the tmpfs is not kept: {error:#}"));
+        }
+        dir.keep()
+    };
     let mut report = match finished {
         Ok(report) => report,
         Err(error) => {
             if args.keep || !nemesis.problems().is_empty() {
-                output.info(format_args!("data and logs of the peers: {}", dir.keep().display()));
+                output.info(format_args!("data and logs of the peers: {}", keep(dir).display()));
             }
             return Err(error);
         }
@@ -165,7 +184,7 @@ async fn run_local(
     stopped?;
     // Keep the data of a failed run for analysis.
     if args.keep || !report.passed() {
-        report.set_data_dir(dir.keep());
+        report.set_data_dir(keep(dir));
     }
     Ok(report)
 }
@@ -175,6 +194,7 @@ async fn run_faults(
     kinds: FaultKinds,
     seed: u64,
     nemesis: &Nemesis<'_>,
+    disk: Option<&PeerTmpfs>,
     dir: &Path,
     output: &Output,
 ) -> anyhow::Result<Report> {
@@ -188,7 +208,17 @@ async fn run_faults(
     let sizes = args.scale.map_or_else(Vec::new, |scale| schedule::sizes(scale.min, scale.max));
     output.info(format_args!("publishing {} messages/s for {} s", args.rate, args.duration.as_secs()));
     let mut damage = DamageFault::new(nemesis, seed, args.damage.unwrap_or(0));
+    let mut rollback = args.rollback.then(|| RollbackFault::new(nemesis, seed));
+    let mut full_disk = disk.map(|disk| FullDiskFault::new(nemesis, disk, seed, args.rate));
     let injected = async {
+        let rollbacks = async {
+            let Some(fault) = &mut rollback else { return Ok(()) };
+            fault.inject(args.duration).await
+        };
+        let full_disks = async {
+            let Some(fault) = &mut full_disk else { return Ok(()) };
+            fault.inject(args.duration).await
+        };
         let minimum = async {
             tokio::time::sleep(args.duration).await;
             Ok(())
@@ -197,21 +227,32 @@ async fn run_faults(
             nemesis.inject(&faults),
             nemesis.resize(&sizes, args.duration),
             damage.inject(args.duration),
+            rollbacks,
+            full_disks,
             minimum
         )
         .map(|_| ())
     };
-    match injected.await {
+    let injected = injected.await;
+    let needs_scrub = damage.is_repaired || (injected.is_ok() && (args.rollback || args.full_disk));
+    match injected {
         // At this point, every peer that was stopped by a fault has been restarted.
         Ok(()) => nemesis.exited_peers().await.into_iter().for_each(|exited| nemesis.report_problem(exited)),
         Err(error) => nemesis.report_problem(format!("{error:#}")),
     }
     output.info("all faults are over; waiting for the recovery");
+    // A round that has failed leaves the disk small.
+    if let Some(Err(error)) = disk.map(PeerTmpfs::reset_size) {
+        nemesis.report_problem(format!("{error:#}"));
+    }
     if let Err(error) = nemesis.recover().await {
         nemesis.report_problem(format!("{error:#}"));
     }
-    if let Err(error) = damage.check_copies().await {
-        nemesis.report_problem(format!("{error:#}"));
+    if needs_scrub {
+        match recovery::check_copies(nemesis).await {
+            Ok(()) => damage.counts.all_copies_good = true,
+            Err(error) => nemesis.report_problem(format!("the last scrub has failed: {error:#}")),
+        }
     }
     nemesis.panics().await.into_iter().for_each(|panic| nemesis.report_problem(panic));
     tokio::time::sleep(COOL_DOWN).await;
@@ -228,6 +269,8 @@ async fn run_faults(
     }
     let report = workload.finish(&nemesis.fault_records(), nemesis.problems(), &connection, output).await?;
     let report = report.with_damage(args.damage.map(|_| damage.counts));
+    let report = report.with_rollback(rollback.map(|fault| fault.counts));
+    let report = report.with_full_disk(full_disk.map(|fault| fault.counts));
     Ok(match restore {
         Some(restore) => report.with_restore(restore.finish(nemesis, output).await),
         None => report,

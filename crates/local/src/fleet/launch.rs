@@ -1,4 +1,4 @@
-//! Starts the processes of peers.
+//! Starts and freezes the processes of peers.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use hcube_core::ids::Vertex;
+use rustix::process::Signal;
 
 use super::{Fleet, Lifetime, POLL};
 use crate::host;
@@ -15,11 +16,27 @@ use crate::port_owner::RunningPeer;
 use crate::process::PeerProcess;
 
 /// Small log segments save disk space: with many peers on one machine, 64 MiB of preallocation each is too much.
-const SEGMENT_BYTES: u64 = 16 << 20;
+pub const SEGMENT_BYTES: u64 = 16 << 20;
 /// Peers end within a second after their data was deleted.
 const FORMER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A thread only stops after its current system call, which may be a slow sync.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Fleet {
+    /// Pauses a peer with SIGSTOP, and waits until its files cannot change any more. Returns whether it was running.
+    pub async fn freeze(&mut self, vertex: Vertex) -> anyhow::Result<bool> {
+        self.signal(vertex, Signal::STOP)?;
+        let deadline = Instant::now() + FREEZE_TIMEOUT;
+        while let Some(process) = self.running(vertex) {
+            if process.is_stopped() {
+                return Ok(true);
+            }
+            anyhow::ensure!(Instant::now() < deadline, self.failure(vertex, "does not stop after SIGSTOP"));
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(false)
+    }
+
     /// Waits for the peers of a hypercube whose directory was deleted, if they still use the ports of these vertices.
     pub(super) async fn wait_for_former_peers(&self, vertices: &[Vertex]) {
         let is_busy = |vertex: &Vertex| matches!(self.ports(*vertex).in_use(), Ok(Some(_)));

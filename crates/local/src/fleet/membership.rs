@@ -149,6 +149,11 @@ impl Fleet {
         }
     }
 
+    /// The identity on the disk of a running peer, with one attempt.
+    pub async fn identity(&self, vertex: Vertex) -> anyhow::Result<PeerIdentity> {
+        self.admin()?.identity(self.ports(vertex).admin).await
+    }
+
     /// Checks once whether a peer is ready. A peer with an empty disk becomes a member.
     pub async fn check_ready(&self, vertex: Vertex) -> anyhow::Result<bool> {
         if self.running(vertex).is_none() {

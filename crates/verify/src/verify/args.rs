@@ -27,6 +27,12 @@ pub struct VerifyArgs {
     /// Damage files of running and of killed peers this many times: flipped bits, zeros, cut and missing files; the run lasts until all are repaired
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "100", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub damage: Option<u32>,
+    /// Copy the data of a stopped, killed or paused peer, and later start the peer from that old snapshot
+    #[arg(long)]
+    pub rollback: bool,
+    /// Fill the disk of a peer with a large topic, then delete the topic; the peer must free its disk and catch up. Needs user namespaces or root, for a tmpfs
+    #[arg(long)]
+    pub full_disk: bool,
     /// Add and remove peers, one at a time, between these numbers, such as 3..8
     #[arg(long, value_name = "A..B", value_parser = parse_scale)]
     pub scale: Option<Scale>,

@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use hcube_cli_common::scrub::{ScrubRun, is_busy};
-use hcube_core::ids::{NodeId, Vertex};
+use hcube_core::ids::Vertex;
 use hcube_core::rng::Rng;
 use serde::Serialize;
 
 use super::injury::{TARGETS, injure, pick};
 use super::nemesis::{Nemesis, seconds};
+use super::recovery::scrub;
 
 const ROUND_INJURIES: u32 = 20;
 /// Readers have this long to meet the damage before the scrub.
 const LATENT: Duration = Duration::from_millis(500);
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(180);
-const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct InjuryCounts {
@@ -24,7 +22,7 @@ pub struct InjuryCounts {
     by_kind: BTreeMap<&'static str, u32>,
     by_file: BTreeMap<&'static str, u32>,
     /// Whether a last scrub has found nothing to repair.
-    all_copies_good: bool,
+    pub all_copies_good: bool,
 }
 
 impl std::fmt::Display for InjuryCounts {
@@ -52,14 +50,8 @@ pub struct DamageFault<'n> {
     rng: Rng,
     wanted: u32,
     /// Whether the last round has ended well.
-    is_repaired: bool,
+    pub is_repaired: bool,
     pub counts: InjuryCounts,
-}
-
-struct Scrubbed {
-    /// By vertex.
-    nodes: Vec<NodeId>,
-    repaired_files: u64,
 }
 
 impl<'n> DamageFault<'n> {
@@ -75,13 +67,13 @@ impl<'n> DamageFault<'n> {
             tokio::time::sleep_until((begun + due).into()).await;
             let _alone = self.nemesis.data_loss.lock().await;
             self.is_repaired = false;
-            let before = self.scrub().await?.nodes;
+            let before = scrub(self.nemesis).await?.nodes;
             let from_ms = self.nemesis.now_ms();
             let vertex = Vertex(self.rng.below(self.nemesis.min.into()) as u16);
             let description = self.injure(vertex).await?;
             self.nemesis.output.info(format_args!("[{:6.1} s] {description}", seconds(from_ms)));
             tokio::time::sleep(LATENT).await;
-            let after = self.scrub().await?.nodes;
+            let after = scrub(self.nemesis).await?.nodes;
             ensure!(
                 before.get(usize::from(vertex.0)) == after.get(usize::from(vertex.0)),
                 "{description}: the peer was replaced"
@@ -118,43 +110,5 @@ impl<'n> DamageFault<'n> {
         }
         let verb = if restarts { "kill and damage" } else { "damage" };
         Ok(format!("{verb} {} {} times", fleet.label(vertex), self.counts.injuries - before))
-    }
-
-    /// Call it after the recovery from all faults.
-    pub async fn check_copies(&mut self) -> anyhow::Result<()> {
-        if self.is_repaired {
-            let files = self.scrub().await?.repaired_files;
-            ensure!(files == 0, "{files} files were still damaged after their repair");
-            self.counts.all_copies_good = true;
-        }
-        Ok(())
-    }
-
-    async fn scrub(&self) -> anyhow::Result<Scrubbed> {
-        let deadline = Instant::now() + REPAIR_TIMEOUT;
-        let mut run = ScrubRun::default();
-        loop {
-            let fleet = self.nemesis.fleet.lock().await;
-            let admins = fleet.admins(None);
-            let cluster = fleet.cluster_id();
-            drop(fleet);
-            let polled = async { anyhow::Ok(run.poll(&admins?, cluster).await?) }.await;
-            if let Ok(status) = &polled {
-                ensure!(status.lost.is_empty(), "messages count as lost: {:?}", status.lost);
-                if status.unreachable.is_empty() && !status.peers.iter().any(is_busy) {
-                    let nodes = status.peers.iter().map(|peer| peer.node_id).collect();
-                    return Ok(Scrubbed {
-                        nodes,
-                        repaired_files: status.peers.iter().map(|peer| run.repaired(peer)).sum(),
-                    });
-                }
-            }
-            ensure!(
-                Instant::now() < deadline,
-                "timed out after {} s waiting for repairs: {polled:?}",
-                REPAIR_TIMEOUT.as_secs()
-            );
-            tokio::time::sleep(POLL).await;
-        }
     }
 }

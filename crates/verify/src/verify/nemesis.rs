@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use tokio::sync::Mutex;
 
 use super::cuts::{Cut, Cuts};
+use super::data_dir;
 use super::proxy::Proxies;
 use super::schedule::{Fault, ScheduledFault, WARM_UP_MS};
 
@@ -38,6 +39,8 @@ pub struct Nemesis<'o> {
     pub fleet: Mutex<Fleet>,
     /// Held from the loss of data until its repair, so that only one peer lacks any.
     pub data_loss: Mutex<()>,
+    /// Held during each fault of the schedule, until its peers are ready. Lock it after `data_loss` and before `fleet`.
+    pub scheduled_fault: Mutex<()>,
     proxies: Option<Proxies>,
     begun: Instant,
     /// Minimum number of peers; the peers below it never leave.
@@ -53,6 +56,7 @@ impl<'o> Nemesis<'o> {
         Self {
             fleet,
             data_loss: Mutex::default(),
+            scheduled_fault: Mutex::default(),
             proxies,
             begun: Instant::now(),
             min,
@@ -75,6 +79,11 @@ impl<'o> Nemesis<'o> {
         let mut records = self.records.lock().clone();
         records.sort_by_key(|record| record.from_ms);
         records
+    }
+
+    /// Prints a progress line with the current time.
+    pub fn announce(&self, event: &str) {
+        self.output.info(format_args!("[{:6.1} s] {event}", seconds(self.now_ms())));
     }
 
     /// Records and prints an unexpected event, which fails the run.
@@ -155,6 +164,15 @@ impl<'o> Nemesis<'o> {
         exited.map(|vertex| fleet.failure(vertex, "exited unexpectedly")).collect()
     }
 
+    /// Fails if a peer has exited on its own. During a fault of the schedule, that fault checks it instead.
+    pub async fn check_running(&self, vertex: Vertex) -> anyhow::Result<()> {
+        let fleet = self.fleet.lock().await;
+        if fleet.running(vertex).is_none() && self.scheduled_fault.try_lock().is_ok() {
+            bail!(fleet.failure(vertex, "exited unexpectedly"));
+        }
+        Ok(())
+    }
+
     /// Kills all peers, including suspended ones.
     pub async fn stop_all(&self) -> anyhow::Result<()> {
         self.fleet.lock().await.down(true).await?;
@@ -168,6 +186,7 @@ impl<'o> Nemesis<'o> {
 
     async fn inject_one(&self, scheduled: &ScheduledFault) -> anyhow::Result<()> {
         let _alone = if scheduled.fault == Fault::Wipe { Some(self.data_loss.lock().await) } else { None };
+        let _current = self.scheduled_fault.lock().await;
         let hold_ms = scheduled.duration_ms;
         let peers: Vec<Vertex> = match scheduled.fault {
             // A peer that is leaving cannot be replaced.
@@ -248,7 +267,16 @@ impl<'o> Nemesis<'o> {
     }
 
     async fn wipe(&self, vertex: Vertex, hold_ms: u64) -> anyhow::Result<()> {
-        self.fleet.lock().await.wipe(vertex).await?;
+        let mut fleet = self.fleet.lock().await;
+        let dir = fleet.data_dir(vertex);
+        if dir.is_symlink() {
+            // The peer stays on its tmpfs.
+            fleet.stop(vertex, true).await?;
+            data_dir::clear(&dir)?;
+        } else {
+            fleet.wipe(vertex).await?;
+        }
+        drop(fleet);
         hold(hold_ms).await;
         self.launch(&[vertex]).await
     }
@@ -282,7 +310,7 @@ impl<'o> Nemesis<'o> {
     }
 
     /// Waits until these peers are ready. Peers with empty disks become members again.
-    async fn wait_ready(&self, vertices: &[Vertex]) -> anyhow::Result<()> {
+    pub async fn wait_ready(&self, vertices: &[Vertex]) -> anyhow::Result<()> {
         for &vertex in vertices {
             let deadline = Instant::now() + READY_TIMEOUT;
             loop {

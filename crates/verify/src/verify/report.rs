@@ -7,11 +7,13 @@ use serde::Serialize;
 
 use super::check::Violations;
 use super::damage::InjuryCounts;
+use super::full_disk::FullDiskCounts;
 use super::history::History;
 use super::keys::KeysReport;
 use super::load_state::LoadResult;
 use super::nemesis::{FaultRecord, seconds};
 use super::outage;
+use super::rollback::RollbackCounts;
 use super::transactions::TransactionsReport;
 
 /// One fault in the timeline.
@@ -45,6 +47,10 @@ pub struct Report {
     transactions: Option<TransactionsReport>,
     /// `None` without `--damage`.
     damage: Option<InjuryCounts>,
+    /// `None` without `--rollback`.
+    rollback: Option<RollbackCounts>,
+    /// `None` without `--full-disk`.
+    full_disk: Option<FullDiskCounts>,
     /// Messages that were compared after the restore. `None` without `--restore`.
     restored: Option<u64>,
     violations: Violations,
@@ -102,6 +108,8 @@ impl Report {
             compaction,
             transactions: None,
             damage: None,
+            rollback: None,
+            full_disk: None,
             restored: None,
             violations,
             problems,
@@ -120,6 +128,14 @@ impl Report {
 
     pub fn with_damage(self, damage: Option<InjuryCounts>) -> Self {
         Self { damage, ..self }
+    }
+
+    pub fn with_rollback(self, rollback: Option<RollbackCounts>) -> Self {
+        Self { rollback, ..self }
+    }
+
+    pub fn with_full_disk(self, full_disk: Option<FullDiskCounts>) -> Self {
+        Self { full_disk, ..self }
     }
 
     pub fn with_restore(mut self, restored: anyhow::Result<u64>) -> Self {
@@ -149,6 +165,12 @@ impl Report {
         }
         if let Some(damage) = &self.damage {
             output.line(damage.to_string().as_bytes())?;
+        }
+        if let Some(rollback) = &self.rollback {
+            output.line(rollback.to_string().as_bytes())?;
+        }
+        if let Some(full_disk) = &self.full_disk {
+            output.line(full_disk.to_string().as_bytes())?;
         }
         if let Some(messages) = self.restored {
             output.line(format!("restore: {} messages at their offsets", grouped(messages)).as_bytes())?;

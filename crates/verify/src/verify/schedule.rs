@@ -106,7 +106,8 @@ pub fn faults(seed: u64, kinds: FaultKinds, duration_ms: u64) -> Vec<ScheduledFa
     }
 }
 
-fn within(rng: &mut Rng, (min, max): (u64, u64)) -> u64 {
+/// A random number between both bounds, which are included.
+pub fn within(rng: &mut Rng, (min, max): (u64, u64)) -> u64 {
     min + rng.below(max - min + 1)
 }
 
