@@ -43,7 +43,11 @@ pub async fn scrub(nemesis: &Nemesis<'_>) -> anyhow::Result<Scrubbed> {
         let polled = async { anyhow::Ok(run.poll(&admins?, cluster).await?) }.await;
         if let Ok(status) = &polled {
             ensure!(status.lost.is_empty(), "messages count as lost: {:?}", status.lost);
+            if let Some(peer) = status.peers.iter().find(|peer| peer.differing_replicas > 0) {
+                bail!("{} replicas of peer {} differ from the others", peer.differing_replicas, peer.label);
+            }
             if status.unreachable.is_empty() && !status.peers.iter().any(is_busy) {
+                ensure!(status.losses.is_empty(), "the peers report losses: {:?}", status.losses);
                 let nodes = status.peers.iter().map(|peer| peer.node_id).collect();
                 return Ok(Scrubbed {
                     nodes,
