@@ -57,7 +57,7 @@ fn level(object: &Value) -> Option<u64> {
 }
 
 /// The newest feature level of this version.
-const NEWEST_LEVEL: u64 = 4;
+const NEWEST_LEVEL: u64 = 5;
 
 #[test]
 fn a_feature_level_can_be_held_and_released_but_not_be_unknown() {
