@@ -17,6 +17,7 @@ pub mod http;
 pub mod kubernetes;
 pub mod load;
 pub mod loop_disk;
+pub mod losses;
 pub mod netns;
 pub mod network;
 pub mod process;

@@ -1,6 +1,6 @@
 //! Reads a whole topic through one peer, page by page.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use reqwest::blocking::Client;
 use serde_json::Value;
@@ -12,6 +12,8 @@ use crate::http::HttpResponse;
 const REPETITIONS: u32 = 50;
 /// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Time limit for a replica to catch up.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// All messages of a partition as unmodified NDJSON. With `replica`, they are read from the replica at that vertex.
 pub fn raw(
@@ -72,6 +74,30 @@ pub fn complete(
         last = whole(client, endpoint, topic, partitions);
     }
     last
+}
+
+/// Waits until one replica has the acknowledged messages of its partition, and no others. The offsets may have holes.
+#[track_caller]
+pub fn wait_exactly(
+    client: &Client,
+    endpoint: &str,
+    topic: &str,
+    partition: u16,
+    replica: &str,
+    acked: &[Acked],
+) {
+    let expected: Vec<_> = acked.iter().filter(|message| message.partition == partition).cloned().collect();
+    let as_acked = |StoredMessage { offset, value, .. }| Acked { partition, offset, value };
+    let began = Instant::now();
+    loop {
+        let stored = raw(client, endpoint, topic, partition, Some(replica))
+            .map(|bytes| parse(partition, &bytes).into_iter().map(as_acked).collect::<Vec<_>>());
+        if stored.as_ref() == Ok(&expected) {
+            return;
+        }
+        assert!(began.elapsed() < TIMEOUT, "replica {replica} of {topic} has {stored:?}, not {expected:?}");
+        std::thread::sleep(PAUSE);
+    }
 }
 
 fn size(end: u64) -> usize {

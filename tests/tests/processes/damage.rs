@@ -1,12 +1,16 @@
 //! Damaged files: repairs, `hcube cluster scrub`, and messages without a copy.
 #![allow(clippy::unwrap_used, reason = "a test; clippy only excuses functions marked as such")]
 
+mod logs;
+
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
 use hcube_tests::program::{CommandOutput, RunningCommand};
 use hcube_tests::{LocalCluster, Shape, eventually, seconds};
+
+use crate::recovery::{publish, start_unready};
 
 const MESSAGES: usize = 30;
 
@@ -50,13 +54,13 @@ pub fn administer(cluster: &LocalCluster, arguments: &[&str]) -> CommandOutput {
     RunningCommand::start(command).finish(seconds(120))
 }
 
-fn start(cluster: &LocalCluster, vertex: u16) -> RunningCommand {
+pub fn start(cluster: &LocalCluster, vertex: u16) -> RunningCommand {
     let mut command = cluster.command(&["local", "start", &cluster.label(vertex)]);
     command.arg("--dir").arg(cluster.dir());
     RunningCommand::start(command)
 }
 
-fn failed_scrub(cluster: &LocalCluster) -> serde_json::Value {
+pub fn failed_scrub(cluster: &LocalCluster) -> serde_json::Value {
     serde_json::from_str(&administer(cluster, &["cluster", "scrub"]).expect_code(1).stdout).unwrap()
 }
 
@@ -121,7 +125,7 @@ fn a_log_without_a_copy_continues_only_when_the_loss_is_accepted() {
     assert_eq!(status["peers"][0]["stuck_replicas"], 1);
     let _ = administer(&cluster, &["cluster", "scrub", "--accept-data-loss"]).ok();
     eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));
-    assert_all_read(&cluster, 0..20);
+    assert_all_read(&cluster, (0..20).chain(21..MESSAGES));
 }
 
 #[test]
@@ -138,11 +142,7 @@ fn a_lost_disk_beside_two_cut_logs_fails_reads_until_the_loss_is_accepted() {
                 file.set_len(at as u64).unwrap();
             }
         }
-        let starting = start(&cluster, vertex);
-        eventually("a response", seconds(60), || {
-            cluster.client.get(cluster.endpoint(vertex) + "/healthz").send().ok()
-        });
-        let _ = starting.kill();
+        start_unready(&cluster, vertex);
     }
     eventually("the advice", seconds(90), || {
         cluster.hcube(&["doctor"]).stdout.contains("--metadata").then_some(())
@@ -162,4 +162,6 @@ fn a_lost_disk_beside_two_cut_logs_fails_reads_until_the_loss_is_accepted() {
     let _ = replacing.finish(seconds(120)).ok();
     eventually("a leader", seconds(30), || cluster.leader_seen_by(0, "t", 0));
     assert_all_read(&cluster, 0..20);
+    let next = publish(&cluster, 0, "t", 0, "next");
+    assert!(next.offset >= MESSAGES as u64, "a lost offset was assigned again: {next:?}");
 }

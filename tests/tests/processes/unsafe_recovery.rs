@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use hcube_tests::losses::OFFSET_JUMP;
 use hcube_tests::{HttpResponse, LocalCluster, eventually, seconds};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -103,6 +104,9 @@ fn slots_without_a_majority_are_recovered_on_request() {
         let before: Vec<String> = (0..5).map(|number| format!("{partition}-{number}")).collect();
         assert_eq!(values[..5], before[..], "partition {partition}");
         assert!(values[5..].iter().all(|value| *value == "after"), "{values:?}");
+        // A lost peer may have assigned any of the skipped offsets.
+        let has_jumped = messages[5].offset >= OFFSET_JUMP;
+        assert_eq!(has_jumped, stuck.contains(&partition), "partition {partition}: {messages:?}");
     }
     cluster.wait_replicas_equal("t", PARTITIONS);
     let losses = cluster.get(0, "/v1/cluster").expect(200).json()["losses"].clone();

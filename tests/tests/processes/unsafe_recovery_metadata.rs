@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use hcube_tests::losses::OFFSET_JUMP;
 use hcube_tests::program::{self, RunningCommand};
 use hcube_tests::{HttpResponse, LocalCluster, eventually, seconds};
 use reqwest::Method;
@@ -130,6 +131,7 @@ fn recover_the_slots(cluster: &LocalCluster, nodes: &[u64], recover_slots: impl 
         let before: Vec<String> = (0..3).map(|number| format!("{partition}-{number}")).collect();
         assert_eq!(values[..3], before[..], "partition {partition}");
         assert_eq!(values[3..], ["after"]);
+        assert!(messages[3].offset >= OFFSET_JUMP, "partition {partition}: {messages:?}");
     }
     // Any two peers are a majority again.
     cluster.kill(0);
