@@ -8,6 +8,8 @@ use hcube_tests::{Acked, HttpResponse, LocalCluster, Shape, eventually, seconds}
 use reqwest::Method;
 use serde_json::json;
 
+use crate::recovery::{assert_stored, publish};
+
 /// A few hundred of these messages fill the disk.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// Less than the largest message, which includes the header `content-type`.
@@ -164,4 +166,46 @@ fn one_full_disk_among_three_stops_neither_the_others_nor_deletions() {
     cluster.wait_replicas_equal("kept", 4);
     drop(cluster);
     drop(disk);
+}
+
+/// Fills the disk of a follower until it is far behind, and frees it by this request.
+fn assert_follower_freed_by(method: Method, path: &str) {
+    let mut disk = None;
+    let shape = Shape { peers: 3, slots: 1, replication: 3 };
+    let cluster = LocalCluster::start_with(shape, |dir| disk = Tmpfs::mount(&dir.join("peer-01"), SMALL_MIB));
+    let Some(disk) = disk else { return };
+    cluster.create_topic("kept", 1);
+    cluster.create_topic("big", 1);
+    if cluster.leader("big", 0) == 1 {
+        cluster.stop(1);
+        cluster.start(1);
+    }
+    let message = "x".repeat(LARGE_MESSAGE_BYTES);
+    let mut acked = Vec::new();
+    for number in 0..SMALL_MIB * 3 / 2 {
+        let _ = publish(&cluster, 0, "big", 0, &message);
+        // Each segment has a message that stays.
+        if number % 10 == 0 {
+            acked.push(publish(&cluster, 0, "kept", 0, &value("kept", number.into())));
+        }
+    }
+    eventually("a full disk", seconds(60), || is_full(&cluster, 1).then_some(()));
+
+    let deleted = cluster.send(cluster.request(method, 0, path));
+    assert!(deleted.status < 300, "{deleted}");
+    eventually("free disk space", seconds(90), || (!is_full(&cluster, 1)).then_some(()));
+    acked.push(publish(&cluster, 0, "kept", 0, "after"));
+    assert_stored(&cluster, "kept", 1, &acked);
+    drop(cluster);
+    drop(disk);
+}
+
+#[test]
+fn deleting_a_topic_frees_the_disk_of_a_follower_that_is_behind() {
+    assert_follower_freed_by(Method::DELETE, "/v1/topics/big");
+}
+
+#[test]
+fn deleting_messages_frees_the_disk_of_a_follower_that_is_behind() {
+    assert_follower_freed_by(Method::POST, "/v1/topics/big/purge");
 }
