@@ -278,6 +278,12 @@ impl<'n> Hypercube<'n> {
         last
     }
 
+    /// Waits until the replica with this label has exactly these messages in partition 0.
+    #[track_caller]
+    pub fn wait_exactly(&self, topic: &str, label: &str, acked: &[Acked]) {
+        reading::wait_exactly(&self.client, &self.endpoints[0], topic, 0, label, acked);
+    }
+
     #[track_caller]
     fn wait_replicas_equal(&self, topic: &str, partitions: u16, through: &[u16]) {
         for partition in 0..partitions {

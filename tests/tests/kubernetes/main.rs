@@ -17,6 +17,7 @@ mod kubectl_wait;
 mod lost_pods;
 mod minikube;
 mod multiple_hypercubes;
+mod old_volumes;
 mod outages;
 mod port_forward;
 mod readme;

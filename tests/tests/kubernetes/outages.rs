@@ -138,7 +138,7 @@ fn signal_peer(vertex: u16, machine: &str, signal: &str) {
 
 /// Runs a script on a node of the kind cluster.
 #[track_caller]
-fn run_on(machine: &str, script: &str) {
+pub fn run_on(machine: &str, script: &str) {
     let output = Command::new("docker").args(["exec", machine, "sh", "-c", script]).output();
     let output = output.expect("docker starts");
     assert!(output.status.success(), "{script} on {machine}: {output:?}");
