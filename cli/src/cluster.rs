@@ -77,9 +77,14 @@ pub async fn run(
             let paused = (pause || resume).then_some(pause);
             changes::rebalance(&administration, paused, WaitArgs { no_wait: !wait, timeout }, output).await
         }
-        ClusterCommand::Scrub { accept_data_loss, admin } => {
-            scrub::run(&Administration::find(&admin, connection, forward).await?, accept_data_loss, output)
-                .await
+        ClusterCommand::Scrub { accept_data_loss, restored, admin } => {
+            scrub::run(
+                &Administration::find(&admin, connection, forward).await?,
+                accept_data_loss,
+                restored,
+                output,
+            )
+            .await
         }
         ClusterCommand::UnsafeRecover { lost, metadata, accept_data_loss, admin } => {
             let administration = Administration::find(&admin, connection, forward).await?;

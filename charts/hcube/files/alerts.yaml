@@ -190,7 +190,7 @@ groups:
         severity: critical
       annotations:
         summary: 'A replica of {{ $labels.namespace }}/{{ $labels.hypercube }} differs from the others, or was replaced for that'
-        description: 'It serves nobody until the majority has replaced it. Start all peers, and run `hcube cluster scrub`.'
+        description: 'It serves no client until the majority has replaced it. Start all peers, and run `hcube cluster scrub`.'
         runbook_url: docs/runbooks.md#hypercubereplicasdiffer
     - alert: HypercubeDataLost
       expr: max by (namespace, hypercube) (hypercube:findings{cause="data-lost"})

@@ -96,11 +96,14 @@ pub enum ClusterCommand {
     /// Check all files and compare all replicas now, and repair what is wrong
     ///
     /// Peers also do this by themselves. The command fails unless all peers end with good and equal copies, and it lists each loss that
-    /// nobody has accepted yet. After Ctrl-C, the peers continue.
+    /// no administrator has accepted yet. After Ctrl-C, the peers continue.
     Scrub {
         /// List the losses, and accept them: slots continue without these messages, and health stops reporting them
         #[arg(long)]
         accept_data_loss: bool,
+        /// After volumes were restored from snapshots: let all offsets jump, so that none is assigned twice
+        #[arg(long)]
+        restored: bool,
         #[command(flatten)]
         admin: AdminArgs,
     },

@@ -21,7 +21,21 @@ pub async fn run(
         return recover_metadata(administration, &current_nodes(&known, lost)?, accepted, output).await;
     }
     let nodes = lost_nodes(&known, lost)?;
-    output.info(slots_warning(&administration.status().await?, &nodes));
+    let status = administration.status().await?;
+    // An earlier run may have ended the recovery. The labels then name the new peers.
+    let are_new = nodes.iter().all(|node| known.members.iter().any(|member| member.node_id == *node));
+    if are_new
+        && slots_without_majority(&status).is_empty()
+        && status.losses.iter().any(|loss| loss.slot.is_some())
+        && status.slots.iter().all(|slot| slot.leader.is_some())
+    {
+        output.info("nothing to do: an earlier recovery is complete, and all slots have a leader");
+        return output.document(
+            &Recovered { cluster_id: administration.cluster(), losses: Vec::new(), without_majority: 0 },
+            table,
+        );
+    }
+    output.info(slots_warning(&status, &nodes));
     anyhow::ensure!(accepted, "nothing was changed; to recover, add --accept-data-loss");
     let cluster = administration.cluster();
     let admins = administration.admins();

@@ -8,7 +8,7 @@ use hcube_api::admin::{LostMessages, PeerScrub, ScrubStatus, SlotLoss, StartScru
 use hcube_cli_common::output::{Output, Table, counted, grouped};
 use hcube_cli_common::progress::Progress;
 use hcube_cli_common::scrub::{ScrubRun, is_busy};
-use hcube_core::topic::Name;
+use hcube_core::topic::{KAFKA_GROUPS, Name};
 
 use super::administration::Administration;
 
@@ -19,6 +19,8 @@ const STALLED_MAX: Duration = Duration::from_secs(600);
 const UNREACHABLE_MAX: Duration = Duration::from_secs(20);
 /// How long it waits after one replica is stuck, to list the others too.
 const STUCK_WAIT: Duration = Duration::from_secs(2);
+/// A wider range that is not exact stands for an unknown number of messages.
+const JUMP_MIN: u64 = 1_000_000;
 
 #[derive(serde::Serialize)]
 struct ScrubResult<'s> {
@@ -26,9 +28,15 @@ struct ScrubResult<'s> {
     status: &'s ScrubStatus,
     /// What this command has given up.
     accepted: Vec<SlotLoss>,
+    skipped: Vec<LostMessages>,
 }
 
-pub async fn run(administration: &Administration, accepts_loss: bool, output: &Output) -> anyhow::Result<()> {
+pub async fn run(
+    administration: &Administration,
+    accepts_loss: bool,
+    mut must_jump: bool,
+    output: &Output,
+) -> anyhow::Result<()> {
     let admins = administration.admins();
     let mut run = ScrubRun::default();
     let mut progress = Progress::new(output);
@@ -36,24 +44,41 @@ pub async fn run(administration: &Administration, accepts_loss: bool, output: &O
     let mut changed = (String::new(), Instant::now());
     let mut listed = BTreeSet::new();
     let mut accepted = Vec::new();
+    let mut skipped = Vec::new();
     let mut stuck_since = None;
     while changed.1.elapsed() < if status.unreachable.is_empty() { STALLED_MAX } else { UNREACHABLE_MAX } {
         status = run.poll(admins, administration.cluster()).await?;
         let is_stuck = sum(&status, |peer| peer.stuck_replicas) > 0;
         let is_done = status.unreachable.is_empty() && !status.peers.iter().any(is_busy);
-        if accepts_loss && (is_stuck || (is_done && !status.losses.is_empty())) {
+        if must_jump && is_done {
+            must_jump = false;
+            let mut request = StartScrub::new(administration.cluster());
+            request.restored = true;
+            admins.call(async |admin| admin.start_scrub(&request).await).await?;
+        } else if accepts_loss && (is_stuck || (is_done && !status.losses.is_empty())) {
             let new: Vec<_> =
                 status.losses.iter().filter(|loss| listed.insert(loss.id.clone())).cloned().collect();
-            if !new.is_empty() && !output.is_json() {
-                progress.end();
-                progress = Progress::new(output);
-                output.info("giving up:");
-                output.table(&losses_table(&new))?;
+            if !new.is_empty() {
+                announce(&mut progress, output, &losses_table(&new))?;
             }
             accepted.extend(new);
             let mut request = StartScrub::new(administration.cluster());
             request.accept_data_loss = true;
             admins.call(async |admin| admin.start_scrub(&request).await).await?;
+        } else if accepts_loss && is_done && !status.lost.is_empty() {
+            let new: Vec<_> = status.lost.iter().filter(|lost| !skipped.contains(*lost)).cloned().collect();
+            if !new.is_empty() {
+                announce(&mut progress, output, &lost_table(&new))?;
+            }
+            skipped.extend(new);
+            for lost in &status.lost {
+                let topic: Name = lost.topic.parse()?;
+                admins
+                    .call(async |admin| {
+                        admin.skip_lost(&topic, administration.cluster(), lost.partition).await
+                    })
+                    .await?;
+            }
         } else if is_done
             || (is_stuck && stuck_since.get_or_insert_with(Instant::now).elapsed() >= STUCK_WAIT)
         {
@@ -67,14 +92,29 @@ pub async fn run(administration: &Administration, accepts_loss: bool, output: &O
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     progress.end();
-    output.document(&ScrubResult { status: &status, accepted }, |_| peers_table(&status, &run))?;
+    if !accepted.is_empty() {
+        output.info("restart the producers of these topics: their sequence numbers may be lost too");
+    }
+    output.document(&ScrubResult { status: &status, accepted, skipped }, |_| peers_table(&status, &run))?;
     if !status.losses.is_empty() && !output.is_json() {
         output.table(&losses_table(&status.losses))?;
     }
     if !status.lost.is_empty() && !output.is_json() {
         output.table(&lost_table(&status.lost))?;
     }
-    check(&status)
+    check(&status)?;
+    ensure!(!must_jump, "the offsets have not jumped; repeat the command");
+    Ok(())
+}
+
+/// Lists what is about to be given up.
+fn announce(progress: &mut Progress, output: &Output, table: &Table) -> anyhow::Result<()> {
+    if !output.is_json() {
+        progress.end();
+        output.info("giving up:");
+        output.table(table)?;
+    }
+    Ok(())
 }
 
 fn sum(status: &ScrubStatus, of: fn(&PeerScrub) -> u64) -> u64 {
@@ -99,7 +139,7 @@ fn goal(status: &ScrubStatus) -> String {
             counted(sum(status, |peer| peer.untrusted_replicas.max(peer.differing_replicas)), "replica")
         )
     } else {
-        format!("peers {}", status.unreachable.join(" "))
+        format!("the peers with the labels {}", status.unreachable.join(" "))
     }
 }
 
@@ -150,16 +190,19 @@ fn losses_table(losses: &[SlotLoss]) -> Table {
     let mut ranges: Vec<_> =
         losses.iter().flat_map(|loss| loss.ranges.iter().map(move |range| (range, loss))).collect();
     ranges.sort_by_key(|(range, _)| *range);
+    let mut others = BTreeSet::new();
+    for (_, loss) in ranges.extract_if(.., |(range, _)| range.topic == KAFKA_GROUPS) {
+        others.insert(("none; commits of Kafka's groups".to_owned(), cause(&loss.cause)));
+    }
     for (range, loss) in ranges {
-        let offsets = format!(
-            "{}{} to {}",
-            if range.exact { "" } else { "any of " },
-            range.first_offset,
-            range.end_offset - 1
-        );
+        let (first, end) = (range.first_offset, range.end_offset);
+        let offsets = match (range.exact, end - first) {
+            (true, _) => format!("{first} to {}", end - 1),
+            (false, JUMP_MIN..) => format!("{first} and later, if any; continues at {end}"),
+            (false, _) => format!("some of {first} to {}", end - 1),
+        };
         table.row([range.topic.clone(), range.partition.to_string(), offsets, cause(&loss.cause).to_owned()]);
     }
-    let mut others = BTreeSet::new();
     for loss in losses {
         let what = match (loss.slot, loss.unlisted_ranges) {
             _ if loss.cause == "other-state" => "none".to_owned(),

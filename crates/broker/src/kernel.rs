@@ -5,7 +5,7 @@ pub(crate) mod calls;
 mod checks;
 mod clock;
 pub(crate) mod context;
-mod dropped;
+pub(crate) mod dropped;
 pub(crate) mod environment;
 pub(crate) mod fetched;
 #[cfg(test)]
@@ -19,7 +19,7 @@ pub(crate) mod proposals;
 mod raft;
 pub(crate) mod replicas;
 mod restart;
-pub(crate) mod rewind;
+
 pub mod start;
 pub(crate) mod step;
 mod vitals;

@@ -11,5 +11,6 @@ pub mod merge;
 pub(crate) mod observations;
 pub mod recovery;
 pub mod request;
+pub(crate) mod stored_batch;
 pub mod transaction;
 pub(crate) mod watch;

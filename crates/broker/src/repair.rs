@@ -2,7 +2,7 @@
 //!
 //! A failed read or the `scrub` causes one of the `checks`. It finds the unreadable `records`, which are fetched. Then the damaged
 //! file is rewritten, or the log renewed. Damage that the log has at the start also affects the state of Raft, see `logs`. So does a disk
-//! that went back, and a replica that fails its `comparisons`. What nobody has is listed by a `survey`, and ends among the `losses`.
+//! that went back, and a replica that fails its `comparisons`. What no replica has is listed by a `survey`, and ends among the `losses`.
 
 mod checks;
 mod comparisons;
@@ -11,11 +11,11 @@ mod fit;
 mod floor;
 mod logs;
 mod losses;
+mod majority;
 mod metadata_copy;
 mod records;
 mod scrub;
 mod survey;
-mod verdict;
 mod witness;
 
 use hcube_core::feature;
@@ -129,7 +129,14 @@ impl Repair {
     pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId) {
         let order = match cx.calls[id].request {
             Request::Repair { order, .. } => order,
-            Request::WitnessLog { shard, .. } => return self.witness.serve(cx, id, self.logs.vouched(shard)),
+            Request::WitnessLog { shard, .. } => {
+                return self.witness.serve(
+                    cx,
+                    id,
+                    self.logs.vouched(shard),
+                    self.logs.blocked(cx.env).any(|other| other == shard),
+                );
+            }
             _ => return copies::fetch_damaged(cx, id),
         };
         match order {
@@ -153,6 +160,11 @@ impl Repair {
         cx.finish(id, Ok(Answer::Damage(Box::new(report))));
     }
 
+    /// Whether a shard with a local replica cannot continue until a loss is accepted.
+    pub fn awaits_administrator(&self, env: &Environment) -> bool {
+        self.logs.blocked(env).next().is_some() || self.comparisons.awaits_administrator(env)
+    }
+
     pub fn report(&self, env: &Environment, replicas: &Replicas) -> DamageReport {
         let runs = || replicas.slots.values().flat_map(|replica| replica.unreadable.iter());
         let is_lost = |part: DiskPart| {
@@ -168,10 +180,10 @@ impl Repair {
         let repaired = self.checks.repaired + self.copy.repaired;
         let disputed: Vec<_> = self.comparisons.previews(env, replicas).collect();
         let stuck_replicas = (self.logs.stuck(env).count() + disputed.len()) as u64;
-        let doubted = replicas.disputes.values().filter(|dispute| !dispute.is_won).count();
+        let suspected = replicas.disputes.values().filter(|dispute| !dispute.is_won).count();
         let recovery = RecoveryReport {
             old_disks: replicas.marks.old_disks,
-            differing_replicas: (doubted + losses::unrecorded_resets(replicas)) as u64,
+            differing_replicas: (suspected + losses::unrecorded_resets(replicas)) as u64,
             impossible_entries: replicas.impossible_entries,
             previews: self.logs.previews(env).chain(disputed).collect(),
         };

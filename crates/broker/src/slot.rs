@@ -11,6 +11,7 @@ mod history;
 mod idle_producers;
 mod losses;
 mod marks;
+mod open_loss;
 mod open_transactions;
 pub mod partition;
 mod producers;
@@ -26,7 +27,7 @@ mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use hcube_core::history::History;
+use hcube_core::history::ShardHistory;
 use hcube_core::ids::ProducerId;
 use hcube_core::record::Batch;
 use hcube_core::topic::Name;
@@ -39,8 +40,9 @@ use crate::transaction::TransactionMark;
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
 pub use compaction::DecisionTime;
 pub use counts::{COUNTED_BYTES_MAX, MessageCount, PartitionEnds, Tally};
-pub use losses::{LossOutcome, OpenLoss};
+pub use losses::LossOutcome;
 pub use marks::{CompactionDecision, CompactionMarks, CompactionState};
+pub use open_loss::OpenLoss;
 pub use open_transactions::OpenTransaction;
 pub use partition::{Chunk, ChunkLocation, PartitionState};
 pub use producers::{Admission, BatchMetadata, ProducerState, ProducerView, SequenceError};
@@ -85,7 +87,7 @@ pub struct SlotStateMachine {
     transactional_ids: TransactionalIds,
     /// Encoded by [`snapshot`], unless it is empty.
     #[serde(skip)]
-    history: History,
+    history: ShardHistory,
     /// Encoded by [`snapshot`], if there is one.
     #[serde(skip)]
     loss: Option<OpenLoss>,
@@ -148,7 +150,7 @@ impl SlotStateMachine {
                     .change_partition(*partition, |state| state.truncate_below(*offset, messages.as_ref()));
             }
             SlotCommand::Transaction(command) => return self.apply_transaction(index, command),
-            SlotCommand::Lost(lost) => return self.begin_loss(lost),
+            SlotCommand::Lost(lost) => return self.begin_loss(index, lost),
             SlotCommand::Resume(resumption) => return self.resume(index, resumption),
             _ => {}
         }
@@ -275,9 +277,10 @@ impl SlotStateMachine {
         let follows_loss = self.loss.is_some();
         let timestamp_ms = if follows_loss { timestamp_ms.max(self.timestamp_ms) } else { timestamp_ms };
         self.expire_producers(timestamp_ms);
-        let mark = if follows_loss { self.bridge_loss(index, id, base_offset, mark) } else { mark };
-        let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
         let batch = Batch::parse_stored(batch.clone()).expect("the leader validated the batch");
+        let bridged = follows_loss.then(|| self.bridge_loss(index, id, base_offset, &batch, mark));
+        let mark = bridged.as_ref().map_or(mark, Option::as_ref);
+        let Some(partition) = self.partitions.get_mut(&id) else { return Applied::NotOpen };
         // The leader has checked all this against the whole log.
         if (!follows_loss && matches!(partition.admit(&batch), Admission::Duplicate(_)))
             || base_offset != partition.next_offset()

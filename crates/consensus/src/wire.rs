@@ -69,6 +69,12 @@ impl Envelope {
         self.message.term == 0
     }
 
+    /// For the request of a vote: term and index of the last entry of the candidate.
+    pub fn candidate_log(&self) -> Option<(u64, u64)> {
+        matches!(self.message.msg_type, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
+            .then_some((self.message.log_term, self.message.index))
+    }
+
     /// Whether the message is part of an election.
     pub fn is_about_votes(&self) -> bool {
         use MessageType as M;

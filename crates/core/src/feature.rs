@@ -75,7 +75,7 @@ pub const ARCHIVE: u32 = 4;
 /// Peers store how far they have seen each other's logs, and notice a disk that went back.
 pub const LOG_MARKS: u32 = 5;
 
-/// The state of each shard has a [`History`](crate::history::History), which replicas compare.
+/// The state of each shard has a [`ShardHistory`](crate::history::ShardHistory), which replicas compare.
 pub const HISTORIES: u32 = 5;
 
 /// Peers combine damaged copies. A loss leaves holes, and a [`LossRecord`](crate::meta::LossRecord) in the metadata.

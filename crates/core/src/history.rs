@@ -15,7 +15,7 @@ const CHECKS_MAX: usize = 2;
 
 /// Part of the replicated state of a shard. It is empty until the first check.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct History {
+pub struct ShardHistory {
     /// Of all entries since the first check.
     hash: u64,
     /// Oldest first.
@@ -65,7 +65,7 @@ impl HistoryRelation {
     }
 }
 
-impl History {
+impl ShardHistory {
     /// Adds an applied entry. `content` must identify its data. A check also has the encoded state after it.
     pub fn add(&mut self, term: u64, last: HistoryPoint, content: &[u8], checked_state: Option<&[u8]>) {
         let is_checked = checked_state.is_some();
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     /// Appends entries of a term. A digit is a check with that random number.
-    fn continued(mut history: History, term: u64, entries: &str) -> History {
+    fn continued(mut history: ShardHistory, term: u64, entries: &str) -> ShardHistory {
         for entry in entries.bytes() {
             let last = HistoryPoint { index: history.last().1 + 1, timestamp_ms: 0 };
             history.add(term, last, &[entry], entry.is_ascii_digit().then_some(b"state"));
@@ -152,7 +152,7 @@ mod tests {
         history
     }
 
-    fn relation(one: &History, other: &History) -> HistoryRelation {
+    fn relation(one: &ShardHistory, other: &ShardHistory) -> HistoryRelation {
         assert_eq!(one.compare(other), other.compare(one));
         one.compare(other)
     }
@@ -163,16 +163,18 @@ mod tests {
 
     #[test]
     fn each_prefix_is_consistent_with_the_whole() {
-        let first = continued(History::default(), 1, "1ab");
+        let first = continued(ShardHistory::default(), 1, "1ab");
         let whole = continued(first.clone(), 2, "-2c3d");
-        for prefix in [History::default(), continued(History::default(), 1, "1a"), continued(first, 2, "-")] {
+        for prefix in
+            [ShardHistory::default(), continued(ShardHistory::default(), 1, "1a"), continued(first, 2, "-")]
+        {
             assert_eq!(relation(&prefix, &whole), HistoryRelation::Consistent);
         }
     }
 
     #[test]
     fn a_term_that_was_used_twice_is_a_fork() {
-        let shared = continued(History::default(), 1, "1ab");
+        let shared = continued(ShardHistory::default(), 1, "1ab");
         let one = continued(shared.clone(), 2, "-2cd");
         assert_eq!(relation(&one, &continued(shared.clone(), 2, "-3cd")), forked(4));
         assert_eq!(relation(&one, &continued(shared, 1, "x")), forked(3));
@@ -180,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_same_entries_with_another_state_differ() {
-        let mut one = continued(History::default(), 1, "1ab");
+        let mut one = continued(ShardHistory::default(), 1, "1ab");
         let other = continued(one.clone(), 1, "2c");
         one.add(1, HistoryPoint { index: 4, timestamp_ms: 0 }, b"2", Some(b"wrong"));
         assert_eq!(relation(&one, &other), HistoryRelation::OtherState);
@@ -188,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_history_before_the_oldest_span_is_unknown() {
-        let old = continued(History::default(), 1, "1a");
+        let old = continued(ShardHistory::default(), 1, "1a");
         let new = (2..100).fold(old.clone(), |history, term| continued(history, term, "-1"));
         assert_eq!(relation(&old, &new), HistoryRelation::Unknown);
     }

@@ -7,6 +7,7 @@ mod archived;
 mod balancing;
 pub mod change;
 pub mod command;
+mod loss_records;
 mod losses;
 mod placement;
 pub mod rebalancer;
@@ -26,7 +27,7 @@ use crate::archive::ArchiveState;
 use crate::consumer_group::ConsumerGroup;
 use crate::cube::Cube;
 use crate::feature;
-use crate::history::History;
+use crate::history::ShardHistory;
 use crate::ids::{
     ClusterId, ConsumerGroupId, Incarnation, NodeId, ReplicaId, ShardId, Slot, TopicId, Vertex,
 };
@@ -39,7 +40,7 @@ pub use annotations::Annotations;
 pub use balancing::{BalancingState, LoadKind, LoadMove, LoadStep};
 pub use change::{Change, ChangeError, Changed, MemberAddresses, NewMember};
 pub use command::MetaCommand;
-pub use losses::{LossCause, LossChange, LossRecord, LostRange};
+pub use loss_records::{LossCause, LossChange, LossRecord, LostRange};
 pub use placement::{Placement, Replica};
 pub use settings::{StoredSettings, TopicUpdate, TypedSettings};
 
@@ -170,7 +171,7 @@ pub struct Meta {
     /// What recoveries have lost, oldest first.
     pub loss_records: Arc<Vec<LossRecord>>,
     /// See [`Meta::apply_entry`].
-    pub history: History,
+    pub history: ShardHistory,
     topics: TopicMap<Name>,
     by_id: TopicMap<TopicId>,
     /// Topics without annotations are omitted.
@@ -290,7 +291,7 @@ pub fn genesis(
         accounts: Arc::default(),
         archive: Arc::default(),
         loss_records: Arc::default(),
-        history: History::default(),
+        history: ShardHistory::default(),
         topics: TopicMap::new_sync(),
         by_id: TopicMap::new_sync(),
         annotations: SnapshotMap::new_sync(),

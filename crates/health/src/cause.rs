@@ -146,8 +146,17 @@ pub const LOG_BEHIND: FindingCause = FindingCause {
     check: "data",
     level: FindingLevel::Warning,
     runbook: "hypercubelogbehind",
-    effect: "These replicas serve nobody until they have caught up. A slot without a leader waits for all its voters.",
+    effect: "These replicas serve no client until they have caught up. A slot without a leader waits for all its voters.",
     next_step: "start all peers",
+};
+
+pub const DISK_WENT_BACK: FindingCause = FindingCause {
+    name: "disk-went-back",
+    check: "data",
+    level: FindingLevel::Advice,
+    runbook: "hypercubelogbehind",
+    effect: "Nothing is lost, unless most other disks returned from one instant too. Then offsets are assigned again.",
+    next_step: "if you have restored other volumes too, reset the positions that clients keep",
 };
 
 pub const REPLICAS_DIFFER: FindingCause = FindingCause {
@@ -155,7 +164,7 @@ pub const REPLICAS_DIFFER: FindingCause = FindingCause {
     check: "data",
     level: FindingLevel::Critical,
     runbook: "hypercubereplicasdiffer",
-    effect: "These replicas serve nobody. Those that differ from the majority are replaced.",
+    effect: "These replicas serve no client. Those that differ from the majority are replaced.",
     next_step: "start all peers, and run `hcube cluster scrub`",
 };
 
@@ -183,7 +192,7 @@ pub const LOG_LOST: FindingCause = FindingCause {
     level: FindingLevel::Critical,
     runbook: "hypercubeloglost",
     effect: "These slots accept no messages until an administrator continues with what is left.",
-    next_step: "start all peers; as the last resort, run `hcube cluster scrub --accept-data-loss`",
+    next_step: "if all peers run, `hcube cluster scrub` lists what is lost; --accept-data-loss gives it up",
 };
 
 pub const SCRUB_OVERDUE: FindingCause = FindingCause {

@@ -75,6 +75,8 @@ fn damage(peer: &Label, data: &DataFacts) -> Option<HealthFinding> {
         )
     } else if data.damaged > 0 {
         (cause::DAMAGE, format!("not yet repaired {}", files(data.damaged)))
+    } else if data.went_back {
+        (cause::DISK_WENT_BACK, "caught up after its disk went back in time".to_owned())
     } else if data.repaired > 0 {
         (cause::DAMAGE_REPAIRED, format!("repaired {} since its start", files(data.repaired)))
     } else {

@@ -141,7 +141,18 @@ fn the_facts_of_a_peer_name_it() {
     assert_eq!(found(|peers| peers[1].disk.sync_wait_ms = 20_000), "disk-stalled 01");
     assert_eq!(found(|peers| peers[1].clock_offset_ms = -61_400), "clock-off 01");
     assert_eq!(found(|peers| peers[1].slots_ahead_ms = 61_000), "time-ahead");
-    assert_eq!(found(|peers| peers[1].data.untrusted_replicas = 1), "damage 01");
+    assert_eq!(found(|peers| peers[1].data.untrusted_replicas = 1), "log-behind 01");
+    assert_eq!(found(|peers| peers[1].data.damaged = 1), "damage 01");
+    assert_eq!(found(|peers| peers[1].data.differing_replicas = 1), "replicas-differ 01");
+    assert_eq!(found(|peers| peers[1].data.went_back = true), "disk-went-back 01");
+    assert_eq!(
+        found(|peers| peers[1].data.losses = vec![crate::LossFacts {
+            cause: hcube_core::meta::LossCause::Fork,
+            slot: None,
+            topics: Vec::new()
+        }]),
+        "data-lost"
+    );
     assert_eq!(found(|peers| peers[1].data.stuck_replicas = 1), "log-lost 01");
     assert_eq!(found(|peers| peers[1].data.scrub_overdue_ms = 90_000_000), "scrub-overdue 01");
 }

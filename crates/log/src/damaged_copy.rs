@@ -46,7 +46,7 @@ pub fn combine_copies(copies: &[&[u8]], is_right: impl Fn(&Bytes) -> bool) -> Op
     }
     let tries = TRIES_MAX.min(TRIED_BYTES_MAX / length.max(1));
     DISTANCES.into_iter().find_map(|distance| {
-        let places = differing.chunk_by(|one, next| next - one <= distance + 1);
+        let places = differing.chunk_by(|one, next| next - one <= distance);
         let places: Vec<_> = places.map(|bytes| bytes[0]..bytes[bytes.len() - 1] + 1).collect();
         combinations(&voted, copies, &places).take(tries).find(&is_right)
     })

@@ -5,8 +5,6 @@
 
 pub use hcube_core::failpoints::Failpoint;
 
-use crate::RecoveryDisaster;
-
 /// A deliberate bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InjectedBug {
@@ -108,23 +106,6 @@ impl InjectedBug {
             self.failpoint(),
             Some(F::UntrustedReplicaVotes | F::LostAfterOneReplica | F::DamagedLogKept)
         )
-    }
-
-    /// The disaster in whose recovery the bug shows, if it needs one.
-    pub fn needs_recovery(self) -> Option<RecoveryDisaster> {
-        use Failpoint as F;
-        use RecoveryDisaster as D;
-        Some(match self.failpoint()? {
-            F::OldDiskTrusted => D::OneOldDisk,
-            F::ForkIgnored | F::ForkedSnapshotAccepted | F::LossNotReported => D::UnnoticedOldDisks,
-            F::StateNotChecked => D::WrongState,
-            F::LostOffsetsReused => D::OldDisks,
-            F::EntriesAfterLossDropped | F::ReadReplicasNotAsked => D::LostEntry,
-            F::CopiesNotCombined => D::DamagedCopies,
-            F::ShardEndsIgnored | F::UntrustedEndStated => D::GapsInLogs,
-            F::FullDiskKeepsDeleted => D::FullDisk,
-            _ => return None,
-        })
     }
 
     /// Whether the bug only shows when leaders move by load.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hcube_core::failpoints::{Failpoint, enable};
 use hcube_sim::injected_bug::InjectedBug;
-use hcube_sim::{Scenario, run, run_compacted, run_transactional};
+use hcube_sim::{RecoveryDisaster, Scenario, run, run_compacted, run_transactional};
 
 /// Number of seeds within which a bug must be found.
 const SEEDS: u64 = 300;
@@ -18,6 +18,23 @@ const KNOWN_SEEDS: &str = "tests/failpoints.txt";
 fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
     let name = format!("{bug:?} ");
     known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
+}
+
+/// The disaster in whose recovery the bug shows, if it needs one.
+fn needed_recovery(bug: InjectedBug) -> Option<RecoveryDisaster> {
+    use Failpoint as F;
+    use RecoveryDisaster as D;
+    Some(match bug.failpoint()? {
+        F::OldDiskTrusted => D::OneOldDisk,
+        F::ForkIgnored | F::ForkedSnapshotAccepted | F::LossNotReported => D::UnnoticedOldDisks,
+        F::StateNotChecked => D::WrongState,
+        F::LostOffsetsReused => D::OldDisks,
+        F::EntriesAfterLossDropped | F::ReadReplicasNotAsked => D::LostEntry,
+        F::CopiesNotCombined => D::DamagedCopies,
+        F::ShardEndsIgnored | F::UntrustedEndStated => D::GapsInLogs,
+        F::FullDiskKeepsDeleted => D::FullDisk,
+        _ => return None,
+    })
 }
 
 /// Some bugs hardly show in other disasters.
@@ -31,7 +48,7 @@ fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
         Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
             disaster == D::DisturbedBarriers
         }
-        _ => bug.needs_recovery().is_none_or(|needed| needed == hcube_sim::RecoveryDisaster::of_seed(seed)),
+        _ => needed_recovery(bug).is_none_or(|needed| needed == RecoveryDisaster::of_seed(seed)),
     }
 }
 
@@ -55,7 +72,7 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
         enable(bug.and_then(InjectedBug::failpoint));
         if scenario_of.needs_transactions() {
             run_transactional(&scenario).trace
-        } else if scenario_of.needs_recovery().is_some() {
+        } else if needed_recovery(scenario_of).is_some() {
             hcube_sim::run_recovery(&scenario)
         } else if scenario_of.needs_ill_peer() {
             hcube_sim::run_with_ill_peer(&scenario)

@@ -37,14 +37,17 @@ use pinned::PinnedSegments;
 use read_result::ReadResult;
 pub use repair::load_identity;
 
+/// A file of received records up to this share of the reserved space needs only a third of it to be free.
+const SMALL_FILE_SHARE: u64 = 12;
+
 /// The log and the sorted files of one disk.
 #[derive(Debug)]
 pub struct Storage<D: Disk> {
     disk: D,
     reader: LogReader<D>,
     files: FileCache<D>,
-    /// Incomplete files of received records.
-    receiving: Mutex<BTreeMap<SortedFileId, SortedWriter<D>>>,
+    /// Incomplete files of received records, with the size of their batches.
+    receiving: Mutex<BTreeMap<SortedFileId, (SortedWriter<D>, u64)>>,
     /// Log segments pinned by sorted files. Loaded on first use.
     pinned: Mutex<Option<PinnedSegments>>,
     min_pinned_batch_bytes: u64,
@@ -282,10 +285,13 @@ impl<D: Disk> Storage<D> {
         let mut receiving = self.receiving.lock();
         // Take the writer out of the map: after an error it is dropped, which deletes the file.
         let existing = receiving.remove(&file);
-        let mut writer =
-            existing.map_or_else(|| SortedWriter::create(&self.disk, file), Ok).map_err(failed)?;
+        let create = || SortedWriter::create(&self.disk, file).map(|writer| (writer, 0));
+        let (mut writer, written) = existing.map_or_else(create, Ok).map_err(failed)?;
         let bytes: u64 = batches.iter().map(|stored| stored.batch.len() as u64).sum();
-        self.check_space(bytes + self.reserved_bytes).map_err(failed)?;
+        // Otherwise a small disk could never take the few records that are left after a deletion.
+        let is_small = written + bytes <= self.reserved_bytes / SMALL_FILE_SHARE;
+        self.check_space(bytes + if is_small { self.reserved_bytes / 3 } else { self.reserved_bytes })
+            .map_err(failed)?;
         let (topic, partition_number) = partition;
         for StoredBatch { base_offset, timestamp_ms, batch } in batches {
             let records = check_batch(&batch, partition, base_offset)
@@ -297,7 +303,7 @@ impl<D: Disk> Storage<D> {
         if is_last {
             return writer.finish().map(Some).map_err(failed);
         }
-        receiving.insert(file, writer);
+        receiving.insert(file, (writer, written + bytes));
         Ok(None)
     }
 

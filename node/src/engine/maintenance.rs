@@ -67,6 +67,8 @@ impl MaintenanceThread {
                 let result = self.storage.receive(file, partition, batches, is_last);
                 if let Err(error) = &result {
                     tracing::warn!(shard = %file.shard, %error, "cannot store records received from another replica");
+                    // The retries would keep this thread from ever being idle.
+                    self.report_underused_segment();
                 }
                 self.core.event(Event::Received { file, result });
             }
@@ -89,7 +91,10 @@ impl MaintenanceThread {
                 let (bytes, state_bytes) = (file.map_or(0, |file| file.bytes), state.len());
                 tracing::debug!(%shard, bytes, merged, state_bytes, "flush finished");
             }
-            Err(error) => tracing::warn!(%shard, merged, %error, "flush failed"),
+            Err(error) => {
+                tracing::warn!(%shard, merged, %error, "flush failed");
+                self.report_underused_segment();
+            }
         }
         self.core.event(Event::Flushed { shard, result });
     }

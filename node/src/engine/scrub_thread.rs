@@ -50,7 +50,7 @@ pub(super) fn log_changes(before: &DamageReport, now: &DamageReport) {
     if now.recovery.differing_replicas > before.recovery.differing_replicas {
         tracing::error!(
             replicas = now.recovery.differing_replicas,
-            "replicas differ from those of other peers, and serve nobody; see `hcube cluster scrub`"
+            "replicas differ from those of other peers, and serve no client; see `hcube cluster scrub`"
         );
     }
     if now.recovery.impossible_entries > before.recovery.impossible_entries {

@@ -21,13 +21,17 @@ pub struct StartScrub {
     /// reports the others.
     #[serde(default)]
     pub accept_data_loss: bool,
+    /// Starts no check. Says that volumes have returned from snapshots, which peers may not have noticed. The offsets of all partitions
+    /// jump, and each slot records a loss.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
 }
 
 impl StartScrub {
     /// A scrub of all peers.
     #[must_use]
     pub fn new(cluster_id: ClusterId) -> Self {
-        Self { cluster_id, node_id: None, accept_data_loss: false }
+        Self { cluster_id, node_id: None, accept_data_loss: false, restored: false }
     }
 }
 

@@ -10,6 +10,7 @@ use super::snapshots::Snapshots;
 use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
+use crate::kernel::dropped::drop_deleted;
 use crate::request::{Answer, Error, Request};
 
 const INTERVAL_TICKS: u64 = 10;
@@ -87,6 +88,6 @@ fn free(cx: &mut Context<'_>, snapshots: &mut Snapshots, shard: ShardId, id: Par
     }
     let chunks = cx.replicas.partition(shard, id).into_iter().flat_map(|state| state.chunks());
     if let Some(end) = chunks.map(|chunk| chunk.end).take_while(|end| *end <= start).last() {
-        cx.drop_deleted(shard, id, end);
+        drop_deleted(cx, shard, id, end);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::history::{History, HistoryRelation};
+use hcube_core::history::{HistoryRelation, ShardHistory};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::Meta;
 
@@ -297,7 +297,7 @@ impl Snapshots {
 }
 
 /// Whether a snapshot has another history than the local replica. It must neither get the local records, nor hide their loss.
-fn is_forked(cx: &mut Context<'_>, shard: ShardId, offered: &History) -> bool {
+fn is_forked(cx: &mut Context<'_>, shard: ShardId, offered: &ShardHistory) -> bool {
     let own = cx
         .replicas
         .history(cx.env, shard)

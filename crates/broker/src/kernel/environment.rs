@@ -1,6 +1,6 @@
 //! What a peer knows about itself, the time and the cluster. Only the kernel changes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hcube_core::consumer_group::GroupSettings;
@@ -39,6 +39,16 @@ impl Environment {
     /// Includes the nodes whose link is silent, but still open.
     pub fn connected_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.links.keys().copied().chain(self.vitals.silent_connections())
+    }
+
+    /// The other voters of the shards with a local replica.
+    pub fn mates(&self) -> BTreeSet<NodeId> {
+        let placements =
+            self.meta.shards().filter(|(_, placement)| placement.replica_on(self.node).is_some());
+        let mut mates = BTreeSet::new();
+        mates.extend(placements.flat_map(|(_, placement)| placement.voting_nodes()));
+        mates.retain(|node| *node != self.node && self.meta.members.contains_key(node));
+        mates
     }
 
     pub fn observations(&self) -> Observations {

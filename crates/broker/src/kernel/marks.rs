@@ -18,7 +18,7 @@ const RUNS_MAX: usize = 32;
 /// After its start, a peer takes part in no election for this long, unless it has heard all other voters.
 const GRACE_TICKS: u64 = 30;
 /// The least time between two notes that only have newer marks.
-const NOTE_TICKS: u64 = 5;
+const NOTE_TICKS: u64 = 1;
 
 /// Encoded with postcard. A later version may append fields.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -1,16 +1,16 @@
-//! Creates and destroys the local replicas according to the committed placement.
+//! Creates and destroys the local replicas according to the committed placement, and resets those that differ.
 
 use hcube_consensus::{Envelope, Trust};
 use hcube_core::conf::ConfState;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_core::meta::{LossCause, Placement};
+use hcube_core::meta::{LossCause, Meta, Placement};
 use hcube_core::{feature, meta};
 use hcube_log::{Base, Certainty};
 
 use super::Kernel;
 use super::notice::PeerNotice;
-use super::replicas::SlotReplica;
+use super::replicas::{ReplicaReset, SlotReplica};
 use crate::command::{LostEntries, SlotCommand};
 use crate::slot::SlotStateMachine;
 use crate::start::{GENESIS_INDEX, GENESIS_TERM};
@@ -179,6 +179,49 @@ impl Kernel {
         self.abandon_commits(shard);
         self.notices.push_back(PeerNotice::Destroyed { shard, unused: replica.files.into_keys().collect() });
         self.context().retry_parked(Some(shard));
+    }
+
+    /// Replaces the replicas that differ from the others. Call it when Raft has no output.
+    fn reset_replicas(&mut self) {
+        for ReplicaReset { shard, lost, metadata } in std::mem::take(&mut self.replicas.resets) {
+            let Some(replica) = self.replicas.shards.replica(shard) else { continue };
+            // A crash in between then reports the loss twice.
+            self.replicas.marks.add_report(shard, lost);
+            self.replicas.marks.set_rewound(true);
+            self.write_note();
+            self.set_leadership(shard, None);
+            self.abandon_commits(shard);
+            let state_id = self.replicas.next_state_id();
+            let base = if let Some((base, meta)) = metadata {
+                self.replace_metadata(meta, state_id);
+                base
+            } else {
+                let empty = SlotReplica::new(replica, SlotStateMachine::default(), &[], state_id);
+                let before = self.replicas.slots.insert(shard, empty).expect("a log has a state");
+                self.notices
+                    .push_back(PeerNotice::Destroyed { shard, unused: before.files.into_keys().collect() });
+                Base { state: SlotStateMachine::default().encode(), ..Base::default() }
+            };
+            let nodes = self.env.meta.placement_of(shard).expect("each shard is placed").nodes();
+            self.replicas.shards.reset(shard, replica, base, nodes);
+            self.replicas.damage_mut().shards.remove(&shard);
+            self.notices.push_back(PeerNotice::Distrusted(Some(shard)));
+        }
+    }
+
+    fn replace_metadata(&mut self, meta: Meta, state_id: u64) {
+        for (shard, placement) in meta.shards() {
+            // The log has the tombstones of the replicas that the other history has retired.
+            let retired = placement
+                .replica_on(self.env.node)
+                .filter(|replica| self.env.meta.is_retired(shard, *replica));
+            self.replicas.lost.extend(retired.map(|replica| (shard, replica)));
+        }
+        self.env.meta = std::sync::Arc::new(meta);
+        self.replicas.metadata_state_id = state_id;
+        self.has_placed = false;
+        self.placement_epoch = 0;
+        self.notices.push_back(PeerNotice::TopicsDeleted);
     }
 
     /// Call it when all committed entries are applied, so that leaders continue from the newest placement.

@@ -1,14 +1,19 @@
-//! Sends and receives the messages of Raft.
+//! Sends and receives the messages of Raft, and stops that when the disk turns out to be old.
 
 use std::collections::BTreeMap;
 
-use hcube_consensus::{Envelope, Outgoing};
+use hcube_consensus::{Anomaly, Envelope, Outgoing, Trust};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_core::meta::LossCause;
+use hcube_log::Certainty;
 
 use super::Kernel;
-use crate::command::is_publish;
-use crate::{Action, Frame};
+use super::environment::Environment;
+use super::notice::PeerNotice;
+use crate::command::{LostEntries, is_publish};
+use crate::{Action, Frame, PulseMarks};
 
 /// Longest delay in milliseconds before the commit index is sent to followers, if no new entries carry it.
 const COMMIT_BROADCAST_MS: u64 = 4;
@@ -107,6 +112,56 @@ impl Kernel {
         if envelope.shard == ShardId::META && newer {
             self.replicas.shards.add_node(ShardId::META, envelope.from, from);
         }
+    }
+
+    pub fn marks_received(&mut self, from: NodeId, marks: PulseMarks) {
+        if self.replicas.marks.received(from, marks) {
+            self.went_back();
+        }
+        self.replicas.marks.review_start(self.env.ticks, || self.env.mates());
+    }
+
+    pub fn anomaly(&mut self, shard: ShardId, anomaly: Anomaly) {
+        match anomaly {
+            Anomaly::Contradicted => self.notices.push_back(PeerNotice::Contradicted(shard)),
+            Anomaly::Forgotten if failpoints::is_enabled(Failpoint::OldDiskTrusted) => {}
+            Anomaly::Forgotten if self.replicas.shards.trust(shard) == Trust::Full => self.went_back(),
+            Anomaly::Forgotten => {}
+        }
+    }
+
+    /// Adds the note to the next write, if it is due.
+    pub fn write_note(&mut self) {
+        let Environment { meta, ticks, disk_full, is_shutting_down, .. } = &self.env;
+        let is_member = |node| meta.members.contains_key(&node) || meta.predates(node);
+        if meta.feature_level >= feature::LOG_MARKS
+            && let Some((note, may_wait)) =
+                self.replicas.marks.take_note(*ticks, *disk_full, *is_shutting_down, is_member)
+        {
+            self.replicas.shards.write_note(note, may_wait);
+        }
+    }
+
+    fn went_back(&mut self) {
+        if self.env.meta.feature_level < feature::REPAIR {
+            return;
+        }
+        if self.replicas.marks.went_back() {
+            let lost = LostEntries {
+                id: self.rng.next_u64(),
+                cause: LossCause::OldDisks,
+                topics_version: self.env.meta.topics_version(),
+                offsets: 0,
+                ranges: Vec::new(),
+            };
+            self.replicas.marks.add_report(ShardId::META, lost);
+        }
+        // A crash in between then repeats all this.
+        self.replicas.shards.distrust_all();
+        self.write_note();
+        self.replicas.damage_mut().unseen = Certainty::Unknown;
+        self.has_placed = false;
+        self.notices.push_back(PeerNotice::Distrusted(None));
     }
 
     /// Returns whether the commit indexes were due.

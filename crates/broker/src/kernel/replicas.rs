@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_consensus::{Envelope, ProposeError, Proposed, ShardMap, Shards, Trust};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::history::History;
+use hcube_core::history::ShardHistory;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
+use hcube_core::meta::Meta;
 use hcube_core::record::Batch;
 use hcube_core::tree::CollectTree as _;
-use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_log::{Base, Certainty, Damage, SortedFileId, SortedFileMeta};
 
 use self::unreadable::UnreadableRuns;
 use super::calls::call::CallId;
@@ -20,8 +21,8 @@ use super::freshness::Freshness;
 use super::holds::RecordHolds;
 use super::marks::LogMarks;
 use super::proposals::Proposals;
-use super::rewind::ReplicaReset;
-use crate::command::{PartitionId, SlotCommand};
+
+use crate::command::{LostEntries, PartitionId, SlotCommand};
 use crate::merge::FileUsage;
 use crate::request::{Answer, ReplicaStatus};
 use crate::slot::{DecisionTime, PartitionState, SlotStateMachine};
@@ -123,6 +124,15 @@ impl SlotReplica {
     }
 }
 
+/// A replica that differs from the others, and must be replaced.
+#[derive(Debug)]
+pub(crate) struct ReplicaReset {
+    pub shard: ShardId,
+    pub lost: LostEntries,
+    /// A peer cannot run without metadata, so it takes that of another one. A slot begins empty.
+    pub metadata: Option<(Base, Meta)>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Dispute {
     /// The nodes of the replicas that differ.
@@ -141,12 +151,14 @@ pub(crate) struct Replicas {
     /// Damaged and lost replicas that are not replaced yet.
     pub lost: Vec<(ShardId, ReplicaId)>,
     /// What the log has lost, until all replicas are trusted again.
-    pub damage: Option<hcube_log::Damage>,
+    pub damage: Option<Damage>,
     pub marks: LogMarks,
     /// Like [`SlotReplica::state_id`]. It changes when the metadata is reset.
     pub metadata_state_id: u64,
     /// The shards in which other replicas differ from the local one.
     pub disputes: BTreeMap<ShardId, Dispute>,
+    /// Where the logs of other voters ended when their links opened without a leader, and until which tick that counts.
+    pub voter_logs: BTreeMap<(ShardId, NodeId), ((u64, u64), u64)>,
     /// The kernel executes them before the next write.
     pub resets: Vec<ReplicaReset>,
     /// Committed entries that did not fit the state of their replica.
@@ -174,20 +186,35 @@ impl Replicas {
             marks,
             metadata_state_id: 0,
             disputes: BTreeMap::new(),
+            voter_logs: BTreeMap::new(),
             resets: Vec::new(),
             impossible_entries: 0,
         }
     }
 
     /// Whether Raft may handle a message. It must not act on a disk that went back, or mix two histories.
+    ///
+    /// A disk may go back too little to be noticed. So while all voters are starting, only the most complete log gets a vote.
     pub fn admits(&self, env: &Environment, from: NodeId, envelope: &Envelope) -> bool {
-        (self.marks.has_heard(from) || !env.links.contains_key(&from))
+        let is_outdone = |last| {
+            let mut logs =
+                self.voter_logs.range((envelope.shard, NodeId(0))..=(envelope.shard, NodeId(u64::MAX)));
+            logs.any(|((_, node), (other, until))| {
+                *node != from
+                    && *other > last
+                    && !self.disputes.contains_key(&envelope.shard)
+                    && env.ticks < *until
+                    && env.links.contains_key(node)
+            })
+        };
+        !envelope.candidate_log().is_some_and(is_outdone)
+            && (self.marks.has_heard(from) || !env.links.contains_key(&from))
             && (self.marks.started_tick.is_some() || !envelope.is_about_votes())
             && self.disputes.get(&envelope.shard).is_none_or(|dispute| !dispute.opponents.contains(&from))
     }
 
     /// Whether the local replica of a slot must not answer readers, because its state may be wrong or incomplete.
-    pub fn is_in_doubt(&self, shard: ShardId) -> bool {
+    pub fn is_suspect(&self, shard: ShardId) -> bool {
         let is_untrusted = self.shards.trust(shard) != Trust::Full && !self.is_ready_leader(shard);
         (is_untrusted && !failpoints::is_enabled(Failpoint::UntrustedEndStated))
             || self.disputes.get(&shard).is_some_and(|dispute| !dispute.is_won)
@@ -196,8 +223,17 @@ impl Replicas {
             })
     }
 
+    /// Call it when a replica that runs loses its trust.
+    pub fn damage_mut(&mut self) -> &mut Damage {
+        self.damage.get_or_insert_with(|| Damage {
+            positions: Vec::new(),
+            shards: BTreeMap::new(),
+            unseen: Certainty::Exact,
+        })
+    }
+
     /// `None` without a local replica.
-    pub fn history<'r>(&'r self, env: &'r Environment, shard: ShardId) -> Option<&'r History> {
+    pub fn history<'r>(&'r self, env: &'r Environment, shard: ShardId) -> Option<&'r ShardHistory> {
         if shard == ShardId::META {
             Some(&env.meta.history)
         } else {
@@ -301,7 +337,7 @@ impl Replicas {
     /// Whether the local follower will soon have new records: it is not ill, hears from its leader, and is not far behind.
     pub fn is_fresh(&self, env: &Environment, shard: ShardId) -> bool {
         env.vitals.illness().is_none()
-            && !self.is_in_doubt(shard)
+            && !self.is_suspect(shard)
             && self.slots.get(&shard).is_some_and(|replica| replica.freshness.is_fresh(env.ticks))
     }
 

@@ -4,7 +4,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 
 use super::components::Components;
-use crate::command::SlotCommand;
+use crate::command::{LostEntries, SlotCommand};
 use crate::files::retention::purge_step;
 use crate::kernel::calls::call::{Blocked, CallId, CallState};
 use crate::kernel::context::Context;
@@ -160,7 +160,15 @@ impl Components {
                 shard,
                 SlotCommand::RegisterPublisher { name: name.clone(), id: *id, previous: *previous },
             )?,
-            Request::ReportLoss { lost, .. } => LeaderStep::Propose(SlotCommand::Lost((**lost).clone())),
+            Request::ReportLoss { lost, .. } => {
+                let is_unknown = lost.offsets == LostEntries::UNKNOWN_OFFSETS;
+                let offsets = if is_unknown {
+                    cx.replicas.slots[&shard].slot.unknown_offsets(cx.env.now.wall_ms)
+                } else {
+                    lost.offsets
+                };
+                LeaderStep::Propose(SlotCommand::Lost(LostEntries { offsets, ..(**lost).clone() }))
+            }
             Request::UnregisterPublisher { name } => {
                 LeaderStep::Propose(SlotCommand::UnregisterPublisher { name: name.clone() })
             }

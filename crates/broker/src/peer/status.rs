@@ -52,6 +52,8 @@ pub struct Status {
     pub dead_bytes: u64,
     pub compactions: CompactionCounts,
     pub damage: crate::damage::DamageReport,
+    /// Whether a shard with a local replica cannot continue until a loss is accepted.
+    pub awaits_administrator: bool,
     /// How long the oldest decision to compact has been waiting for this peer, in milliseconds.
     pub compaction_behind_ms: u64,
     /// In the partitions that this peer leads. Updated with each run of retention.
@@ -152,6 +154,7 @@ impl Peer {
                 .compactions
                 .behind_ms(&self.parts.files.flushes.erasure, self.kernel.env.now.mono_ms),
             damage: self.parts.repair.report(&self.kernel.env, &self.kernel.replicas),
+            awaits_administrator: self.parts.repair.awaits_administrator(&self.kernel.env),
             arriving: self.arriving(),
             removed: self.kernel.env.is_removed(),
             leads: self

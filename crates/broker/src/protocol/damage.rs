@@ -4,15 +4,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hcube_core::conf::ConfState;
-use hcube_core::history::History;
+use hcube_core::history::ShardHistory;
 use hcube_core::ids::ShardId;
 use hcube_core::meta::LossRecord;
 use hcube_log::identity::DiskIdentity;
 use hcube_log::{Certainty, DamagedEntry, EntryLink, LogPosition, SortedFileId, SortedFileMeta};
 use serde::{Deserialize, Serialize};
 
+use super::stored_batch::StoredBatch;
 use crate::command::PartitionId;
-use crate::request::StoredBatch;
 use crate::{BatchSource, FlushInput};
 
 /// The unit of a check, in the order of a scrub.
@@ -138,12 +138,14 @@ impl LogWitness {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WitnessDetails {
-    pub history: History,
+    pub history: ShardHistory,
     pub is_trusted: bool,
     /// Whether its disk went back, or a replica there was reset.
     pub is_rewound: bool,
     /// Whether a voter has not told it yet how far it has seen its log.
     pub is_provisional: bool,
+    /// Whether it has found that no log can reach the floor.
+    pub is_blocked: bool,
     /// It has no entry up to this index.
     pub base_index: u64,
     /// The term and index of an entry that stands for all that was lost. No log needs more to be elected.

@@ -35,7 +35,8 @@ use crate::transaction::{
     TransactionalId,
 };
 
-pub use answer::{Answer, FromAnswer, StoredBatch};
+pub use super::stored_batch::StoredBatch;
+pub use answer::{Answer, FromAnswer};
 pub use error::Error;
 pub use groups::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun, Take};
 pub use properties::{RequestProperties, ServedBy};
@@ -287,7 +288,7 @@ requests! {
     ArchiveRound { node: NodeId, step: RoundStep } -> RoundAnswer,
     /// Reads the batch with an offset from a node's replica, whatever its checksum says.
     FetchDamaged { node: NodeId, shard: ShardId, partition: PartitionId, offset: u64 } -> Option<StoredBatch>,
-    /// From a replica that was replaced, with the offsets that only it had.
+    /// From a replica that was replaced, with the offsets that only it had, or from an administrator who has restored disks.
     ReportLoss { slot: Slot, lost: Box<LostEntries> } -> (),
     ChangeLosses(Box<LossChange>) -> Changed,
 }

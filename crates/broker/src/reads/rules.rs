@@ -81,8 +81,8 @@ pub(crate) fn pull_step(
             return Err(Error::NotLeader(None).into());
         }
         None if !has_replica => return Err(Blocked::Park),
-        Some(_) if cx.replicas.is_in_doubt(shard) => return Err(Blocked::Park),
-        None if pull.leader && cx.replicas.leads(shard) && cx.replicas.is_in_doubt(shard) => {
+        Some(_) if cx.replicas.is_suspect(shard) => return Err(Blocked::Park),
+        None if pull.leader && cx.replicas.leads(shard) && cx.replicas.is_suspect(shard) => {
             return Err(Blocked::Park);
         }
         _ => {}
@@ -125,7 +125,7 @@ pub(super) fn decide(
     terms: ReadTerms,
 ) -> ReadDecision {
     use ReadDecision::{Ahead, AtEnd, Confirm, OutOfRange, Records, RedirectToLeader, Unconfirmed};
-    if cx.replicas.is_in_doubt(shard) {
+    if cx.replicas.is_suspect(shard) {
         return RedirectToLeader;
     }
     let start = state.log_start();

@@ -1,28 +1,28 @@
 //! Replicas prove that they are equal, see [`hcube_core::history`].
 //!
 //! A leader proposes checks while its shard changes. Each replica compares its history with those of the voters after a check, and when
-//! a link opens. If they differ, it asks all voters until there is a [verdict](super::verdict).
+//! a link opens. If they differ, it asks all voters until there is a [majority](super::majority).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
-use hcube_core::history::{History, HistoryPoint, HistoryRelation};
+use hcube_core::history::{HistoryPoint, HistoryRelation, ShardHistory};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{LossCause, LossRecord, Meta, MetaCommand};
 use hcube_core::tree::CollectTree as _;
 use hcube_log::Base;
 
-use super::verdict::{Verdict, verdict};
+use super::majority::{Standing, standing};
 use crate::command::{LostEntries, SlotCommand};
 use crate::damage::{LogWitness, WitnessDetails};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
 use crate::kernel::notice::PeerNotice;
-use crate::kernel::replicas::{Dispute, Replicas};
-use crate::kernel::rewind::ReplicaReset;
+use crate::kernel::replicas::{Dispute, ReplicaReset, Replicas};
 use crate::request::{Answer, Error, Request};
+use crate::start::GENESIS_TERM;
 
 const TIMEOUT_MS: u64 = 2_000;
 /// The pause between two requests to a node. It doubles while that node is behind, unless replicas differ.
@@ -36,6 +36,9 @@ const UNDECIDED_TICKS: u64 = 50;
 const STUCK_TICKS: u64 = 100;
 /// A scrub waits this long for replicas that are behind.
 const VERIFY_TICKS: u64 = 300;
+/// Votes wait this long for the end of the log of a voter whose link has opened, and then for the election of that voter.
+const RESPONSE_TICKS: u64 = 10;
+const PREFERENCE_TICKS: u64 = 60;
 
 #[derive(Debug, Default)]
 pub(super) struct Comparisons(BTreeMap<ShardId, Comparison>);
@@ -57,6 +60,8 @@ struct Comparison {
     proposed_tick: u64,
     /// For a scrub: the index that a check must follow, and the last tick.
     verifying: Option<(u64, u64)>,
+    /// When another voter has last said that the shard needs the administrator.
+    blocked_tick: Option<u64>,
 }
 
 impl Comparisons {
@@ -66,6 +71,7 @@ impl Comparisons {
         }
         match notice {
             PeerNotice::Tick => {
+                cx.replicas.voter_logs.retain(|_, (_, until)| cx.env.ticks < *until);
                 for shard in cx.replicas.shards.ids().collect::<Vec<_>>() {
                     self.0.entry(shard).or_default().tick(cx, shard);
                 }
@@ -81,6 +87,16 @@ impl Comparisons {
                     .collect::<Vec<_>>()
                 {
                     let comparison = self.0.entry(shard).or_default();
+                    if cx
+                        .replicas
+                        .shards
+                        .role(shard)
+                        .is_some_and(|role| role.leader.is_none() && role.term > GENESIS_TERM)
+                    {
+                        cx.replicas
+                            .voter_logs
+                            .insert((shard, *node), ((u64::MAX, 0), cx.env.ticks + RESPONSE_TICKS));
+                    }
                     comparison.due.insert(*node, (0, PAUSE_TICKS));
                     comparison.ask(cx, shard);
                 }
@@ -121,6 +137,10 @@ impl Comparisons {
         self.0.values().any(|comparison| comparison.verifying.is_some())
     }
 
+    pub fn awaits_administrator(&self, env: &Environment) -> bool {
+        self.0.values().any(|comparison| comparison.blocked_tick.is_some() || comparison.stuck(env).is_some())
+    }
+
     /// What the replicas would lose that wait for voters which do not respond.
     pub fn previews<'c>(
         &'c self,
@@ -157,7 +177,10 @@ impl Comparison {
         if leads && (is_wanted || last > check) && cx.env.ticks >= self.proposed_tick + pause_ticks {
             self.propose_check(cx, shard);
         }
-        if std::mem::replace(&mut self.check, check) != check {
+        let has_leader = cx.replicas.shards.role(shard).is_some_and(|role| role.leader.is_some());
+        self.blocked_tick.take_if(|tick| has_leader || cx.env.ticks > *tick + STUCK_TICKS);
+        let wonders = !has_leader && cx.env.ticks.is_multiple_of(UNDECIDED_TICKS);
+        if std::mem::replace(&mut self.check, check) != check || wonders {
             let replicas =
                 cx.env.meta.placement_of(shard).into_iter().flat_map(|placement| placement.replicas());
             let mut nodes = voters(cx.env, shard);
@@ -215,6 +238,12 @@ impl Comparison {
     ) {
         let witness = if let Ok(Answer::Witness(witness)) = result { Some(witness) } else { None };
         let details = witness.and_then(|witness| witness.details.clone());
+        if let Some((awaited, witness)) =
+            cx.replicas.voter_logs.get_mut(&(shard, node)).filter(|(last, _)| last.0 == u64::MAX).zip(witness)
+        {
+            let may_lead = details.as_ref().is_some_and(|details| details.is_trusted);
+            *awaited = (if may_lead { witness.last } else { (0, 0) }, cx.env.ticks + PREFERENCE_TICKS);
+        }
         let own = cx.replicas.history(cx.env, shard).expect("there is a replica");
         let is_placed =
             cx.env.meta.placement_of(shard).is_some_and(|placement| placement.replica_on(node).is_some());
@@ -226,6 +255,9 @@ impl Comparison {
         } else if let Some((tick, pause)) = self.due.get_mut(&node) {
             *tick = cx.env.ticks + *pause;
             *pause = if self.verifying.is_some() { PAUSE_TICKS } else { (2 * *pause).min(PAUSE_TICKS_MAX) };
+        }
+        if details.as_ref().is_some_and(|details| details.is_blocked) {
+            self.blocked_tick = Some(cx.env.ticks);
         }
         self.responses.extend(details.map(|details| (node, (details, cx.env.ticks))));
         if let Some((index, term, conf, state)) = witness.and_then(|witness| witness.base.clone())
@@ -246,7 +278,7 @@ impl Comparison {
         self.responses.retain(|_, (_, since)| tick < *since + VALID_TICKS);
         self.contradicted.take_if(|(_, last)| tick >= *last + STUCK_TICKS);
         let own = cx.replicas.history(cx.env, shard).expect("there is a replica");
-        let mut histories: BTreeMap<NodeId, &History> =
+        let mut histories: BTreeMap<NodeId, &ShardHistory> =
             self.responses.iter().map(|(node, (details, _))| (*node, &details.history)).collect_tree();
         let opponents: BTreeSet<_> = histories
             .iter()
@@ -263,7 +295,7 @@ impl Comparison {
         }
         histories.insert(cx.env.node, own);
         let voters = voters(cx.env, shard);
-        let verdict = verdict(cx.env.node, &voters, &histories);
+        let standing = standing(cx.env.node, &voters, &histories);
         for node in voters.iter().chain(&opponents).filter(|node| **node != cx.env.node) {
             let next = self.responses.get(node).map_or(tick, |(_, since)| since + PAUSE_TICKS);
             let (due, _) = self.due.entry(*node).or_insert((next, PAUSE_TICKS));
@@ -273,15 +305,15 @@ impl Comparison {
             *node == cx.env.node || self.responses.get(node).is_some_and(|(details, _)| details.is_trusted)
         };
         let mut winner = None;
-        match verdict {
-            Verdict::Loses(node) => winner = Some(node),
-            Verdict::Undecided { better: Some(node), is_last } => {
+        match standing {
+            Standing::Loses(node) => winner = Some(node),
+            Standing::Undecided { better: Some(node), is_last } => {
                 let since = self.yielding.map_or(tick, |(since, _)| since);
                 self.yielding = Some((since, node));
                 winner = Some(node)
                     .filter(|_| is_last && tick >= since + UNDECIDED_TICKS && voters.iter().all(is_whole));
             }
-            Verdict::Undecided { better: None, .. } | Verdict::Stays => self.yielding = None,
+            Standing::Undecided { better: None, .. } | Standing::Stays => self.yielding = None,
         }
         // Histories that are too short or too old show no difference, but a majority has elected that leader.
         if opponents.is_empty()
@@ -294,7 +326,7 @@ impl Comparison {
                 .and_then(|role| role.leader)
                 .filter(|node| *node != cx.env.node);
         }
-        let is_won = verdict == Verdict::Stays && !opponents.is_empty();
+        let is_won = standing == Standing::Stays && !opponents.is_empty();
         cx.replicas.disputes.insert(shard, Dispute { opponents, is_won });
         if let Some(winner) = winner {
             self.give_up(cx, shard, winner);

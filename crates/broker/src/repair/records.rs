@@ -13,6 +13,7 @@ use super::fit::{Misfit, combined, marks_of};
 use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
+use crate::kernel::dropped::{chunks_changed, drop_deleted};
 use crate::kernel::fetched::chunk_of;
 
 use crate::kernel::replicas::unreadable::UnreadableRun;
@@ -94,7 +95,7 @@ impl RecordRepairs {
             .filter(|state| !cx.env.meta.is_topic_deleted(run.partition.0, state.opened_version()));
         let start = state.and_then(|state| Some(state.chunks().next()?.first.max(state.log_start())));
         let Some(start) = start.filter(|start| *start < run.end) else {
-            return cx.drop_deleted(shard, run.partition, run.end);
+            return drop_deleted(cx, shard, run.partition, run.end);
         };
         let is_prefix = is_prefix || run.first <= start;
         let adjacent = std::iter::successors(Some(run), |run| replica.unreadable.at(run.partition, run.end));
@@ -171,7 +172,7 @@ impl RecordRepairs {
         }
         let (mut batches, sender) = match result {
             Ok(Answer::Pulled { log_start, .. }) if log_start >= transfer.end => {
-                cx.drop_deleted(shard, transfer.run.partition, transfer.end);
+                drop_deleted(cx, shard, transfer.run.partition, transfer.end);
                 return transfer.postpone(cx);
             }
             Ok(Answer::Pulled { batches, .. }) => (batches, None),
@@ -332,7 +333,7 @@ impl Transfer {
             if has_holes { marks.with_holes() } else { marks },
         );
         replica.unreadable.remove(self.run.partition, offsets);
-        cx.chunks_changed(file.id.shard, self.run.partition);
+        chunks_changed(cx, file.id.shard, self.run.partition);
         Some(())
     }
 

@@ -1,6 +1,6 @@
 //! Finds out what a shard loses if it continues with all that its replicas can still read.
 //!
-//! The survey walks from the local state through the entries of all replicas, and applies them to a copy of that state. Where nobody
+//! The survey walks from the local state through the entries of all replicas, and applies them to a copy of that state. Where none
 //! has an entry, it makes one that stands for the loss. It changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +21,11 @@ use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::request::Request;
 use crate::slot::SlotStateMachine;
+use crate::transaction::TransactionMark;
 
 const TIMEOUT_MS: u64 = 2_000;
 /// The kind of an entry that is no change of the configuration.
 const NORMAL: u8 = 0;
-/// The hole for an unknown end grows with the time since the last publish. So a second restore of the same snapshots passes the offsets
-/// that the first one has assigned. The growth begins again after a month, which limits the size.
-const OFFSETS_PER_MS: u64 = 100;
-const CYCLE_MS: u64 = 30 * 86_400_000;
-
 /// How far the log must reach.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SurveyGoal {
@@ -37,7 +33,7 @@ pub(super) struct SurveyGoal {
     pub seen: (u64, u64),
     /// Whether no entry after that one can have been committed.
     pub is_certain: bool,
-    /// Whether only disks that went back cause the doubt.
+    /// Whether only disks that went back make that uncertain.
     pub is_rewound: bool,
 }
 
@@ -118,10 +114,8 @@ impl Survey {
             self.ask(cx);
             return None;
         }
-        let idle_ms =
-            cx.env.now.wall_ms.saturating_sub(self.slot.as_ref().map_or(0, SlotStateMachine::timestamp_ms));
-        let unknown_end =
-            self.loss(LostEntries::UNKNOWN_OFFSETS + idle_ms % CYCLE_MS * OFFSETS_PER_MS, Vec::new());
+        let unknown_end = self
+            .loss(self.slot.as_ref().map_or(0, |slot| slot.unknown_offsets(cx.env.now.wall_ms)), Vec::new());
         let mut preview = LossRecord::new(self.id, self.shard, self.cause(), Vec::new());
         let entries = std::mem::take(&mut self.entries);
         if !self.goal.is_certain || self.last.1 == 0 {
@@ -208,9 +202,11 @@ impl Survey {
     /// A damaged publish may still name its partition. That counts if its offset is the next one there.
     fn damaged_loss<'c>(&self, copies: impl Iterator<Item = &'c DamagedEntry> + Clone) -> Bytes {
         let ranges = copies.clone().filter_map(|copy| match SlotCommand::decode(copy.data.clone()) {
-            Ok(SlotCommand::Publish { partition, base_offset: first, batch, .. }) => {
+            Ok(SlotCommand::Publish { partition, base_offset: first, batch, mark, .. }) => {
                 let slot = self.slot.as_ref().filter(|slot| slot.partition(partition).is_some())?;
                 let (offsets, is_exact) = offsets_of_damaged(&batch);
+                // An exact range would also say that no transaction has ended there.
+                let is_exact = is_exact && !matches!(mark.as_deref(), Some(TransactionMark::End { .. }));
                 (slot.assigned_end(partition) == first).then(|| LostRange {
                     partition,
                     first,

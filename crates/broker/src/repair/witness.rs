@@ -24,7 +24,7 @@ const ENTRY_BYTES: u64 = 32;
 pub(super) struct WitnessReads(BTreeMap<CallId, (Box<LogWitness>, LogPosition)>);
 
 impl WitnessReads {
-    pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId, vouched: Option<(u64, u64)>) {
+    pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId, vouched: Option<(u64, u64)>, is_blocked: bool) {
         let Request::WitnessLog { shard, epoch, from, .. } = cx.calls[id].request else {
             unreachable!("another request")
         };
@@ -36,6 +36,7 @@ impl WitnessReads {
         let mut witness = Box::new(own_witness(cx, shard));
         if let Some(details) = &mut witness.details {
             details.vouched = vouched;
+            details.is_blocked = is_blocked;
         }
         if shard == ShardId::META && (epoch < witness.epoch || from == LogWitness::BASE) {
             witness.base = shards

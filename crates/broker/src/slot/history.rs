@@ -2,7 +2,7 @@
 
 use hcube_consensus::{CommittedEntry, EntryKind};
 use hcube_core::codec::DecodeError;
-use hcube_core::history::{History, HistoryPoint};
+use hcube_core::history::{HistoryPoint, ShardHistory};
 use hcube_core::ids::TopicId;
 use hcube_core::meta::LostRange;
 use hcube_core::record::HEADER_BYTES;
@@ -50,7 +50,7 @@ impl SlotStateMachine {
         Ok(())
     }
 
-    pub fn history(&self) -> &History {
+    pub fn history(&self) -> &ShardHistory {
         &self.history
     }
 
@@ -63,7 +63,8 @@ impl SlotStateMachine {
         let ranges =
             self.partitions().filter(|((topic, _), _)| exists(*topic)).filter_map(|(partition, state)| {
                 let chunk = state.chunks().find(may_follow)?;
-                let is_exact = matches!(chunk.location, ChunkLocation::Log(_));
+                let is_exact =
+                    matches!(chunk.location, ChunkLocation::Log(_)) && point != HistoryPoint::default();
                 Some(LostRange { partition, first: chunk.first, end: state.next_offset(), is_exact })
             });
         ranges.collect()

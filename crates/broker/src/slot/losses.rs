@@ -1,26 +1,24 @@
 //! A slot that has lost entries. No offset that they may have assigned is assigned again.
 //!
 //! [`SlotCommand::Lost`](crate::command::SlotCommand::Lost) opens the loss. The entries behind it may depend on the lost ones, so a
-//! publish may skip offsets then. The slot serves nobody until its leader has recorded the loss in the metadata, and has resumed.
+//! publish may skip offsets then. The slot serves no client until its leader has recorded the loss in the metadata, and has resumed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::ids::ShardId;
+use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::meta::{LossCause, LossRecord, LostRange, Meta};
+use hcube_core::record::Batch;
 use hcube_core::topic::slot_of;
-use serde::{Deserialize, Serialize};
 
-use super::{Applied, PartitionState, SlotStateMachine};
+use super::open_loss::OpenLoss;
+use super::{Admission, Applied, PartitionState, SlotStateMachine, TransactionRecords};
 use crate::command::{LostEntries, PartitionId, Resumption};
-use crate::transaction::TransactionMark;
+use crate::transaction::{ProducerEpoch, Serial, TransactionHead, TransactionMark, TransactionalId};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenLoss {
-    lost: LostEntries,
-    /// The partitions in which a later publish has shown how many offsets were lost.
-    continued: BTreeSet<PartitionId>,
-}
+const OFFSETS_PER_MS: u64 = 100;
+/// The growth of a hole begins again after a month, which limits its size.
+const CYCLE_MS: u64 = 30 * 86_400_000;
 
 /// What a loss comes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,10 +43,24 @@ impl SlotStateMachine {
             .fold(self.partition(id).map_or(0, PartitionState::next_offset), u64::max)
     }
 
+    /// The size of the hole for entries of unknown number. It grows with the time since the last publish, so that a second restore of the
+    /// same snapshots passes the offsets that the first one has assigned.
+    pub fn unknown_offsets(&self, now_ms: u64) -> u64 {
+        LostEntries::UNKNOWN_OFFSETS + now_ms.saturating_sub(self.timestamp_ms) % CYCLE_MS * OFFSETS_PER_MS
+    }
+
     /// `None` without an open loss.
     pub fn loss_outcome(&self, shard: ShardId, meta: &Meta) -> Option<LossOutcome> {
-        let OpenLoss { lost, continued } = self.loss.as_ref()?;
+        let OpenLoss { lost, continued, unowned } = self.loss.as_ref()?;
         let mut ranges = lost.ranges.clone();
+        let hidden =
+            unowned.iter().filter(|(_, is_certain)| **is_certain).filter_map(|((id, producer), _)| {
+                self.partition(*id)?
+                    .open_records()
+                    .find(|records| records.producer == *producer)
+                    .map(|records| hidden_range(*id, records))
+            });
+        ranges.extend(hidden);
         for topic in meta.topics().filter(|_| lost.offsets > 0) {
             let in_slot = (0..topic.partitions)
                 .filter(|number| shard == slot_of(&topic.name, *number, meta.slots).into());
@@ -62,50 +74,72 @@ impl SlotStateMachine {
         Some(LossOutcome { record: LossRecord::new(lost.id, shard, lost.cause, ranges), ends })
     }
 
-    pub(super) fn begin_loss(&mut self, lost: &LostEntries) -> Applied {
+    pub(super) fn begin_loss(&mut self, index: u64, lost: &LostEntries) -> Applied {
         let empty = || LostEntries { offsets: 0, ranges: Vec::new(), ..*lost };
-        let open = self.loss.get_or_insert_with(|| OpenLoss { lost: empty(), continued: BTreeSet::new() });
+        let open = self.loss.get_or_insert_with(|| OpenLoss {
+            lost: empty(),
+            continued: BTreeSet::new(),
+            unowned: BTreeMap::new(),
+        });
         open.lost.offsets += lost.offsets;
         open.lost.ranges.extend(&lost.ranges);
         if lost.offsets > 0 {
             open.continued.clear();
         }
+        // Groups may have finished these offsets in later entries.
+        for range in lost.ranges.iter().filter(|range| range.is_exact && lost.cause == LossCause::Damage) {
+            if let Some(partition) =
+                self.partitions.get_mut(&range.partition).filter(|state| state.next_offset() == range.first)
+            {
+                partition.push_hole(range.end, self.timestamp_ms.max(1), index);
+            }
+        }
+        self.count_state_bytes();
         Applied::Done
     }
 
-    /// Makes up for the entries that a publish depends on. Returns its mark, unless that ends a transaction whose beginning is lost.
-    pub(super) fn bridge_loss<'m>(
+    /// Makes up for the entries that a publish depends on. Returns the mark that it has then.
+    pub(super) fn bridge_loss(
         &mut self,
         index: u64,
         id: PartitionId,
         base_offset: u64,
-        mark: Option<&'m TransactionMark>,
-    ) -> Option<&'m TransactionMark> {
-        let OpenLoss { lost, continued } = self.loss.as_mut().expect("a loss is open");
-        let partition = self.partitions.entry(id).or_insert_with(|| PartitionState::new(lost.topics_version));
+        batch: &Batch,
+        mark: Option<&TransactionMark>,
+    ) -> Option<TransactionMark> {
+        let loss = self.loss.as_mut().expect("a loss is open");
+        let partition =
+            self.partitions.entry(id).or_insert_with(|| PartitionState::new(loss.lost.topics_version));
         let first = partition.next_offset();
-        if lost.cause != LossCause::Fork {
-            lost.ranges.retain(|range| range.partition != id || range.first < first);
+        if loss.lost.cause != LossCause::Fork {
+            loss.lost.ranges.retain(|range| range.partition != id || range.first < first);
         }
-        lost.ranges.extend((first < base_offset).then_some(LostRange {
-            partition: id,
-            first,
-            end: base_offset,
-            is_exact: true,
-        }));
-        continued.insert(id);
-        partition.push_hole(base_offset, self.timestamp_ms.max(1), index);
-        if let Some(TransactionMark::Begin(head)) = mark {
-            partition.abort_if_open(&head.id);
+        loss.continued.insert(id);
+        if first < base_offset {
+            loss.lost.ranges.push(LostRange { partition: id, first, end: base_offset, is_exact: true });
+            // The gap may have had an abort, and the next commit would then be for another transaction.
+            for open in partition.open_transactions().to_vec() {
+                loss.lost.ranges.extend(open.records.map(|records| hidden_range(id, records)));
+                partition.end_if_open(&open.head.id, false);
+            }
+            loss.unowned.retain(|(of, _), _| *of != id);
+            partition.push_hole(base_offset, self.timestamp_ms.max(1), index);
         }
-        let mark = mark.filter(|mark| partition.fits(mark));
+        let mark = loss.bridge_transaction(id, partition, batch, mark);
         self.count_state_bytes();
         mark
     }
 
     pub(super) fn resume(&mut self, index: u64, resumption: &Resumption) -> Applied {
-        let is_open = self.loss.take_if(|loss| loss.lost.id == resumption.id).is_some();
-        if is_open && !failpoints::is_enabled(Failpoint::LostOffsetsReused) {
+        let Some(loss) = self.loss.take_if(|loss| loss.lost.id == resumption.id) else {
+            return Applied::Done;
+        };
+        for ((id, producer), is_certain) in loss.unowned {
+            self.partitions
+                .entry(id)
+                .and_modify(|partition| partition.end_if_open(&stand_in(producer), !is_certain));
+        }
+        if !failpoints::is_enabled(Failpoint::LostOffsetsReused) {
             self.timestamp_ms = self.timestamp_ms.max(resumption.time_ms);
             for (id, end) in &resumption.ends {
                 let partition = self
@@ -114,8 +148,83 @@ impl SlotStateMachine {
                     .or_insert_with(|| PartitionState::new(resumption.topics_version));
                 partition.push_hole(*end, self.timestamp_ms, index);
             }
-            self.count_state_bytes();
         }
+        self.count_state_bytes();
         Applied::Done
     }
 }
+
+impl OpenLoss {
+    /// A batch that may have lost the beginning of its transaction begins one of its own, so that a later abort can hide it.
+    fn bridge_transaction(
+        &mut self,
+        id: PartitionId,
+        partition: &mut PartitionState,
+        batch: &Batch,
+        mark: Option<&TransactionMark>,
+    ) -> Option<TransactionMark> {
+        let producer = batch.producer().id;
+        match mark {
+            Some(TransactionMark::Begin(head)) => {
+                let earlier = partition
+                    .open_transactions()
+                    .iter()
+                    .filter(|open| open.head.id == head.id || open.head.id == stand_in(producer));
+                for open in earlier.cloned().collect::<Vec<_>>() {
+                    self.lost.ranges.extend(open.records.map(|records| hidden_range(id, records)));
+                    partition.end_if_open(&open.head.id, false);
+                }
+                self.unowned.remove(&(id, producer));
+                mark.cloned()
+            }
+            Some(end @ TransactionMark::End { .. }) if partition.fits(end) => mark.cloned(),
+            Some(TransactionMark::End { commits, .. }) => {
+                let ended: Vec<_> = self
+                    .unowned
+                    .extract_if(.., |(of, _), _| *of == id)
+                    .map(|((_, producer), _)| producer)
+                    .collect();
+                // Among several, it is unknown which one ends.
+                let is_known = ended.len() == 1;
+                let open =
+                    partition.open_records().filter(|records| !is_known && ended.contains(&records.producer));
+                self.lost.ranges.extend(open.map(|records| hidden_range(id, records)));
+                ended
+                    .into_iter()
+                    .for_each(|producer| partition.end_if_open(&stand_in(producer), *commits && is_known));
+                None
+            }
+            None => {
+                let is_certain = batch.is_transactional() == Some(true);
+                let lacks_batch = batch.is_transactional().is_none()
+                    && matches!(partition.admit(batch), Admission::Refused(_));
+                if producer == ProducerId::NONE
+                    || !(is_certain || lacks_batch)
+                    || partition.open_records().any(|records| records.producer == producer)
+                {
+                    return None;
+                }
+                self.unowned.insert((id, producer), is_certain);
+                let head = TransactionHead {
+                    id: stand_in(producer),
+                    serial: Serial { term: 0, index: 0 },
+                    producer: ProducerEpoch::first(0),
+                };
+                Some(TransactionMark::Begin(head))
+            }
+        }
+    }
+}
+
+/// The ID of a transaction whose beginning is lost. No client has this scope.
+fn stand_in(producer: ProducerId) -> TransactionalId {
+    TransactionalId { scope: "(lost)".to_owned(), name: producer.0.to_string() }
+}
+
+/// The records of a transaction whose outcome is lost. They count as aborted.
+fn hidden_range(partition: PartitionId, records: TransactionRecords) -> LostRange {
+    LostRange { partition, first: records.first, end: records.end, is_exact: false }
+}
+
+#[cfg(test)]
+mod tests;

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use hcube_core::codec::DecodeError;
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::history::History;
+use hcube_core::history::ShardHistory;
 use hcube_core::ids::ConsumerGroupId;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ enum Section {
     /// From [`hcube_core::feature::RETRY_TIMES`] on.
     FailureTimes(PartitionId, ConsumerGroupId, Vec<Option<u64>>),
     /// From [`hcube_core::feature::HISTORIES`] on.
-    History(History),
+    History(ShardHistory),
     /// From [`hcube_core::feature::LOSSES`] on.
     Loss(OpenLoss),
 }

@@ -108,9 +108,9 @@ impl PartitionState {
         self.open_transactions().iter().any(|open| open.head.id == *id)
     }
 
-    pub(super) fn abort_if_open(&mut self, id: &TransactionalId) {
+    pub(super) fn end_if_open(&mut self, id: &TransactionalId, commits: bool) {
         if self.is_open(id) {
-            self.used_transactions().end(id, false);
+            self.used_transactions().end(id, commits);
         }
     }
 
@@ -139,7 +139,7 @@ impl PartitionState {
     fn hold(&mut self, head: &TransactionHead, time_ms: u64, batch: &Bytes, index: u64) {
         if self.open_transactions().iter().all(|open| open.head != *head) {
             // Only a loss leaves an earlier one open.
-            self.abort_if_open(&head.id);
+            self.end_if_open(&head.id, false);
             self.used_transactions().begin(head, time_ms, None);
         }
         let open = self.used_transactions().open.iter_mut().filter(|open| open.head == *head);
@@ -195,7 +195,7 @@ impl SlotStateMachine {
                 self.change_partition(*partition, |state| state.hold(head, *time_ms, batch, index))
             }
             TransactionCommand::Discard { partition, id } => {
-                self.change_partition(*partition, |state| state.abort_if_open(id))
+                self.change_partition(*partition, |state| state.end_if_open(id, false))
             }
         }
     }

@@ -8,14 +8,14 @@ use serde::de::DeserializeOwned;
 
 use super::{Loss, Meta, Topic};
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::history::History;
+use crate::history::ShardHistory;
 use crate::ids::ShardId;
 
 impl Meta {
     /// Encodes all but the history and the state of the archive, so that a checkpoint is no change to upload.
     #[must_use]
     pub fn encode_for_archive(&self) -> Bytes {
-        Self { archive: Arc::default(), history: History::default(), ..self.clone() }.encode()
+        Self { archive: Arc::default(), history: ShardHistory::default(), ..self.clone() }.encode()
     }
 
     /// Adds topics of archived metadata to a genesis, with their ids, groups and settings, and all access rules.

@@ -16,7 +16,7 @@ use crate::archive::ArchiveState;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
 use crate::feature;
-use crate::history::History;
+use crate::history::ShardHistory;
 use crate::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, TopicId, Vertex};
 use crate::placement::NodeStatus;
 use crate::tree::CollectTree as _;
@@ -151,7 +151,7 @@ impl Meta {
             accounts: Arc::default(),
             archive: Arc::default(),
             loss_records: Arc::default(),
-            history: History::default(),
+            history: ShardHistory::default(),
             topics: TopicMap::new_sync(),
             by_id: TopicMap::new_sync(),
             annotations: SnapshotMap::new_sync(),

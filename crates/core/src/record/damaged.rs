@@ -1,4 +1,4 @@
-//! What the bytes of a damaged batch still say about its offsets.
+//! What the bytes of a damaged batch still say about its offsets, and what a batch says without the entries before it.
 
 use bytes::Bytes;
 
@@ -7,6 +7,14 @@ use crate::limits;
 
 /// No published batch has more records. The smallest record of Kafka's has seven bytes.
 pub const BATCH_OFFSETS_MAX: u64 = (limits::DECOMPRESSED_BYTES_MAX / 7).next_multiple_of(1_000_000) as u64;
+
+impl Batch {
+    /// Whether a Kafka producer has sent it in a transaction. `None` for hcube's own batches, which do not say.
+    #[must_use]
+    pub fn is_transactional(&self) -> Option<bool> {
+        self.is_kafka().then(|| kafka::has_transaction(&self.bytes()[HEADER_BYTES..]))
+    }
+}
 
 /// The number of offsets of a batch whose checksum is wrong, and whether that is exact. Otherwise it is an upper bound.
 ///

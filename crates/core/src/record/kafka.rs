@@ -168,7 +168,7 @@ impl KafkaBatch {
     /// Whether the batch belongs to a transaction.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
-        attributes(&self.bytes) & TRANSACTIONAL != 0
+        has_transaction(&self.bytes)
     }
 
     /// Number of records.
@@ -261,6 +261,10 @@ impl CheckedRecords {
 
 fn field_i64(batch: &[u8], at: usize) -> i64 {
     (&batch[at..]).get_i64()
+}
+
+pub(super) fn has_transaction(batch: &[u8]) -> bool {
+    attributes(batch) & TRANSACTIONAL != 0
 }
 
 fn attributes(batch: &[u8]) -> u16 {

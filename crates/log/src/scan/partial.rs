@@ -213,10 +213,11 @@ impl PartialShard {
         let has_damage = self.gaps > 0 || self.has_bad_payload;
         let last = self.entries.last().map(|last| (last.entry.term, last.entry.index));
         let last = last.or_else(|| self.base.as_ref().map(|(_, base, _)| (base.term, base.index)));
+        let is_flushed = |index| self.base.as_ref().is_some_and(|(_, base, _)| base.index >= index);
         let is_trusted = self.base.is_some()
             && linked == self.entries.len()
             && !is_hidden
-            && self.expected_last.is_none_or(|expected| Some(expected) == last)
+            && self.expected_last.is_none_or(|expected| Some(expected) == last || is_flushed(expected.1))
             && !self.is_marked()
             && !self.is_vote_lost
             && (self.hard_state.is_some() || !has_damage);

@@ -176,6 +176,8 @@ fn the_end_mark_shows_that_the_end_is_lost() {
     ] {
         let (disk, _) = recorded();
         open(&disk).0.mark_end();
+        // It would show which shards had nothing there.
+        disk.injure("log/shards-0", &FileInjury::Missing);
         disk.injure(&path(3), &injury);
         for _ in 0..2 {
             let (mut log, recovery) = open_damaged(&disk);

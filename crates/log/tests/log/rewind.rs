@@ -2,9 +2,13 @@
 
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
-use hcube_log::{Base, Certainty, HardState, Op};
+use hcube_log::{Base, Certainty, HardState, Log, Op, Recovery};
 
-use crate::model::{append, create, flush, open, vote};
+use crate::model::{SMALL, append, create, flush, open, vote};
+
+fn reopen(disk: &FaultyDisk) -> Recovery {
+    Log::open(disk.clone(), SMALL).unwrap().1
+}
 
 #[test]
 fn a_gap_concerns_only_the_shard_that_had_frames_in_it() {
@@ -18,7 +22,7 @@ fn a_gap_concerns_only_the_shard_that_had_frames_in_it() {
     let start = lost.offset as usize;
     disk.injure(&format!("log/{:020}.wal", lost.segment), &FileInjury::Zeros(start - 40..start + 200));
 
-    let damage = open(&disk).1.damage.unwrap();
+    let damage = reopen(&disk).damage.unwrap();
     assert_eq!(damage.shards.keys().collect::<Vec<_>>(), [&ShardId(1)]);
     let salvage = &damage.shards[&ShardId(1)];
     assert_eq!((salvage.certainty, salvage.last.1), (Certainty::Exact, 4));
@@ -33,7 +37,7 @@ fn a_reset_leaves_an_untrusted_replica_without_entries() {
     log.sync().unwrap();
     drop(log);
 
-    let found = &open(&disk).1.shards[&ShardId(1)];
+    let found = &reopen(&disk).shards[&ShardId(1)];
     assert_eq!((found.base.index, found.entries.len()), (0, 0));
     assert_eq!(found.hard_state, HardState { term: 7, vote: HardState::UNTRUSTED, commit: 0 });
 }
@@ -51,5 +55,5 @@ fn the_last_note_outlives_its_segment() {
     drop(log);
 
     assert!(reclaimed > 0);
-    assert_eq!(open(&disk).1.note, Some("new".into()));
+    assert_eq!(reopen(&disk).note, Some("new".into()));
 }

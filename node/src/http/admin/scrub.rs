@@ -4,12 +4,15 @@ use hcube_api::admin::{
     LostMessages, LostOffsetRange, PeerScrub, ScrubStatus, SkipLost, SlotLoss, StartScrub,
 };
 use hcube_api::{Problem, json};
+use hcube_broker::command::LostEntries;
 use hcube_broker::damage::{DamageReport, LostRecords, RepairOrder};
 use hcube_broker::request::ask;
 use hcube_core::feature;
 use hcube_core::ids::NodeId;
 use hcube_core::meta::settings::COMPACTED;
-use hcube_core::meta::{LossChange, LossRecord, LostRange, Meta, StoredSettings, Topic, TypedSettings};
+use hcube_core::meta::{
+    LossCause, LossChange, LossRecord, LostRange, Meta, StoredSettings, Topic, TypedSettings,
+};
 use hcube_core::topic::{Name, slot_of};
 use http::StatusCode;
 
@@ -28,6 +31,10 @@ impl AdminService<'_> {
     pub async fn start_scrub(&self, body: &[u8]) -> Result<Response, Problem> {
         let request: StartScrub = json::from_slice(body)?;
         self.check_cluster(request.cluster_id)?;
+        if request.restored {
+            self.report_restore().await?;
+            return self.describe_scrub().await;
+        }
         let order = if request.accept_data_loss { RepairOrder::AcceptLoss } else { RepairOrder::Scrub };
         let meta = self.broker.handle.meta();
         let status = self.order_repairs(order, request.node_id).await?;
@@ -66,6 +73,37 @@ impl AdminService<'_> {
             }
         }
         Ok(response::json(StatusCode::OK, &status))
+    }
+
+    /// Records a loss of unknown size in the metadata and in each slot.
+    async fn report_restore(&self) -> Result<(), Problem> {
+        let meta = self.broker.handle.meta();
+        if meta.feature_level < feature::LOSSES {
+            return Err(needs_level("reporting a restore", feature::LOSSES));
+        }
+        tracing::warn!("volumes were restored: all offsets jump on request");
+        let cause = LossCause::OldDisks;
+        for (shard, _) in meta.shards() {
+            let id = rand::random();
+            if let Some(slot) = shard.slot() {
+                let lost = LostEntries {
+                    id,
+                    cause,
+                    topics_version: meta.topics_version(),
+                    offsets: LostEntries::UNKNOWN_OFFSETS,
+                    ranges: Vec::new(),
+                };
+                self.broker.request(ask::ReportLoss { slot, lost: Box::new(lost) }).await?;
+            } else {
+                let record = LossRecord::new(id, shard, cause, Vec::new());
+                self.broker.request(Box::new(LossChange::Record { record, topics: Vec::new() })).await?;
+            }
+        }
+        // A slot answers again when its loss is recorded.
+        for slot in meta.shards().filter_map(|(shard, _)| shard.slot()) {
+            self.broker.request(ask::SlotOffsets { slot, partitions: Vec::new() }).await?;
+        }
+        Ok(())
     }
 
     /// Sends an order to one member or to all, and collects the reports of all.

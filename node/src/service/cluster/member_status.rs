@@ -174,6 +174,7 @@ pub(crate) mod tests {
         let meta = Arc::new(meta.clone());
         let held = meta.shards().filter(|(_, placement)| placement.replica_on(NodeId(1)).is_some());
         let status = Status {
+            awaits_administrator: false,
             compactions: hcube_broker::CompactionCounts::default(),
             damage: Default::default(),
             compaction_behind_ms: 0,

@@ -85,7 +85,7 @@ fn has_caught_up(status: &Status) -> bool {
     let mut shards = status.shards.values();
     let caught_up =
         shards.all(|shard| shard.leader.is_some() && shard.indexes.applied >= shard.indexes.commit);
-    // Stuck replicas wait for an administrator, who must be able to reach the peer.
+    // The administrator must be able to reach the peer.
     (caught_up && status.restoring.is_empty() && status.damage.untrusted_replicas == 0)
-        || status.damage.stuck_replicas > 0
+        || status.awaits_administrator
 }

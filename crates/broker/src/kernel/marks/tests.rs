@@ -1,3 +1,5 @@
+//! What peers learn from their marks.
+
 use super::*;
 
 const ONE: NodeId = NodeId(1);

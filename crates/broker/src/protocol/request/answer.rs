@@ -13,23 +13,13 @@ use super::groups::{DeadRun, GroupPosition, GroupSummary, LeasedRun, OpenRun};
 use super::status::{CompactionStatus, DiskStatus, NodeReport, ReplicaStatus, SlotStatus, TopicVolumes};
 use super::topic::TopicInfo;
 use crate::damage::{DamageReport, LogWitness};
+use crate::protocol::stored_batch::StoredBatch;
 use crate::recovery::MetadataStatus;
 use crate::slot::{
     CompactionMarks, CompactionState, MessageCount, OpenTransaction, PartitionEnds, ProducerView,
     PublisherRegistration, Tally, TimeSpan, TransactionalIdState,
 };
 use crate::transaction::{IsolatedEnds, PauseTicket, TransactionAnswer, TransactionalId};
-
-/// A batch as it was read from a partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredBatch {
-    /// Offset of the first record.
-    pub base_offset: u64,
-    /// Milliseconds since 1970.
-    pub timestamp_ms: u64,
-    /// The batch as its publisher encoded it.
-    pub batch: Bytes,
-}
 
 /// The answer to one kind of request.
 pub trait FromAnswer: Sized {

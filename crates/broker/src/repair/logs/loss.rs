@@ -51,12 +51,15 @@ impl LogRepairs {
     }
 
     /// The shards that wait for the administrator.
+    pub fn blocked<'r>(&'r self, env: &'r Environment) -> impl Iterator<Item = ShardId> + 'r {
+        self.0.iter().filter(|(_, repair)| repair.is_blocked_for(env, STUCK_TICKS)).map(|(shard, _)| *shard)
+    }
+
+    /// Those of them for which this peer would accept the loss.
     pub fn stuck<'r>(&'r self, env: &'r Environment) -> impl Iterator<Item = ShardId> + 'r {
-        let is_stuck = |repair: &LogRepair| {
-            repair.is_blocked_for(env, STUCK_TICKS)
-                && (matches!(repair.loss, LossStage::Listed(_)) || env.meta.feature_level < feature::LOSSES)
-        };
-        self.0.iter().filter(move |(_, repair)| is_stuck(repair)).map(|(shard, _)| *shard)
+        self.blocked(env).filter(|shard| {
+            matches!(self.0[shard].loss, LossStage::Listed(_)) || env.meta.feature_level < feature::LOSSES
+        })
     }
 
     /// What they would lose.
@@ -130,7 +133,7 @@ impl LogRepair {
                 let survey = Survey::begin(cx, shard, self.goal(voters, floor), nodes);
                 survey.map_or(LossStage::Unknown, |survey| LossStage::Surveying(Box::new(survey)))
             }
-            // Whoever has restored the disks has given up what came later. A replica that does not respond may still have it.
+            // A restore of the disks gives up what came later. A replica that does not respond may still have it.
             LossStage::Listed(bridge)
                 if bridge.preview.cause == LossCause::OldDisks
                     && self.longest().1 > 0

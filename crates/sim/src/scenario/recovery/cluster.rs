@@ -6,12 +6,11 @@ use bytes::Bytes;
 use hcube_broker::damage::{DamageReport, RepairOrder};
 use hcube_broker::request::TopicRef;
 use hcube_broker::{Answer, Error, PartitionId, Request};
-use hcube_core::ids::{NodeId, ShardId, TopicId};
+use hcube_core::ids::{ConsumerGroupId, NodeId, ShardId, TopicId};
 use hcube_core::meta::{Change, Placement};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, slot_of};
 
-use super::groups::GroupPositions;
 use crate::convergence::differences;
 use crate::faults::is_down;
 use crate::invariants::access::set_quotas;
@@ -31,6 +30,14 @@ pub(super) struct AcknowledgedMessage {
     pub partition: PartitionId,
     pub offset: u64,
     pub value: Bytes,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct GroupPositions {
+    /// The group of hcube, and the topic with Kafka's groups.
+    pub known: Option<(ConsumerGroupId, TopicRef)>,
+    /// The offsets that the group of hcube has received.
+    pub delivered: BTreeSet<u64>,
 }
 
 pub(super) struct RecoveringCluster {

@@ -1,7 +1,5 @@
 //! A group of hcube and one of Kafka, which read the first partition of a recovery. Neither may skip a new message.
 
-use std::collections::BTreeSet;
-
 use hcube_broker::command::{DeliveryOutcome, GroupChange};
 use hcube_broker::holes::{DeliveryLimits, fit_lease};
 use hcube_broker::request::{Consume, LeasedRun, Take, TopicRef};
@@ -11,7 +9,7 @@ use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, MemberRef, decode};
 use hcube_coordinator::topics::GroupCaller;
 use hcube_core::consumer_group::GroupSettings;
-use hcube_core::ids::ConsumerGroupId;
+
 use hcube_core::topic::kafka_groups_topic;
 
 use super::cluster::{RecoveringCluster, SECOND_US};
@@ -19,14 +17,6 @@ use crate::invariants::{check, violated};
 use crate::scenario::HEALING_US;
 
 const NAME: &str = "no group skips a new message";
-
-#[derive(Debug, Default)]
-pub(super) struct GroupPositions {
-    /// The group of hcube, and the topic with Kafka's groups.
-    known: Option<(ConsumerGroupId, TopicRef)>,
-    /// The offsets that the group of hcube has received.
-    delivered: BTreeSet<u64>,
-}
 
 impl RecoveringCluster {
     pub fn create_groups(&mut self) {

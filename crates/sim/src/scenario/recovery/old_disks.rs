@@ -33,6 +33,9 @@ fn publish_and_settle(run: &mut RecoveringCluster) {
 /// The other peers know that the disk went back, so nothing is lost.
 pub(super) fn restore_one(run: &mut RecoveringCluster) {
     let [restored, behind, ahead] = run.voters()[..] else { unreachable!("three voters") };
+    if once_in(&mut run.sim.streams.faults, 4) {
+        return restore_a_moment(run, [restored, behind, ahead]);
+    }
     let old = snapshot(run, restored);
     publish_and_settle(run);
     if !once_in(&mut run.sim.streams.faults, 3) {
@@ -49,6 +52,20 @@ pub(super) fn restore_one(run: &mut RecoveringCluster) {
     run.pause(10 * SECOND_US);
     run.interrupt();
     run.pause(10 * SECOND_US);
+}
+
+/// No peer has stored yet that it has seen more of the disk. The one with the message starts together with the others.
+fn restore_a_moment(run: &mut RecoveringCluster, [restored, behind, _]: [usize; 3]) {
+    run.sim.crash(behind);
+    run.publish_rounds(1);
+    run.settle();
+    let old = snapshot(run, restored);
+    run.publish(&run.topics[0].clone(), 0, 100);
+    run.crash_all();
+    run.wait(2 * SECOND_US);
+    run.sim.network.loss = Default::default();
+    run.sim.restore_disk(restored, old.disk);
+    (0..run.sim.machines.len()).for_each(|at| run.sim.start(at));
 }
 
 /// The newest copy of each slot wins, in whichever order the peers start.

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_core::history::History;
+use hcube_core::history::ShardHistory;
 use hcube_core::ids::NodeId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Standing {
     /// No voter differs, or a majority is on this side.
     Stays,
     /// A majority is on the side of this node.
@@ -22,11 +22,11 @@ pub(super) enum Verdict {
 }
 
 /// `histories` has the local replica, and all that have responded.
-pub(super) fn verdict(
+pub(super) fn standing(
     own: NodeId,
     voters: &BTreeSet<NodeId>,
-    histories: &BTreeMap<NodeId, &History>,
-) -> Verdict {
+    histories: &BTreeMap<NodeId, &ShardHistory>,
+) -> Standing {
     let differ = |one: NodeId, other: NodeId| histories[&one].compare(histories[&other]).differs();
     let known = || voters.iter().copied().filter(|node| histories.contains_key(node));
     // A replica that ends before the difference is on neither side.
@@ -36,10 +36,10 @@ pub(super) fn verdict(
     let rank = |node: NodeId| (voters.contains(&node), histories[&node].last().0, Reverse(node));
     let opponents: Vec<_> = known().filter(|node| differ(own, *node) && !has_majority(own, *node)).collect();
     if let Some(winner) = opponents.iter().find(|node| has_majority(**node, own)) {
-        return Verdict::Loses(*winner);
+        return Standing::Loses(*winner);
     }
-    let Some(best) = opponents.into_iter().max_by_key(|node| rank(*node)) else { return Verdict::Stays };
-    Verdict::Undecided {
+    let Some(best) = opponents.into_iter().max_by_key(|node| rank(*node)) else { return Standing::Stays };
+    Standing::Undecided {
         better: Some(best).filter(|best| rank(*best) > rank(own)),
         is_last: known().all(|node| !differ(node, best) || rank(node) >= rank(own)),
     }
@@ -51,10 +51,10 @@ mod tests {
 
     use super::*;
 
-    /// The verdict for each of three voters. Each letter is a check of its own term, and `?` a voter without a response.
-    fn verdicts(logs: [&str; 3]) -> Vec<Verdict> {
+    /// The standing for each of three voters. Each letter is a check of its own term, and `?` a voter without a response.
+    fn standings(logs: [&str; 3]) -> Vec<Standing> {
         let history = |log: &str| {
-            let mut history = History::default();
+            let mut history = ShardHistory::default();
             for (index, letter) in (1..).zip(log.bytes()) {
                 history.add(letter.into(), HistoryPoint { index, timestamp_ms: 0 }, &[letter], Some(&[]));
             }
@@ -68,32 +68,32 @@ mod tests {
             .collect();
         let histories = BTreeMap::from_iter(all.iter().map(|(node, history)| (*node, history)));
         all.iter()
-            .map(|(node, _)| verdict(*node, &BTreeSet::from([1, 2, 3].map(NodeId)), &histories))
+            .map(|(node, _)| standing(*node, &BTreeSet::from([1, 2, 3].map(NodeId)), &histories))
             .collect()
     }
 
     #[test]
     fn the_majority_wins_also_against_a_newer_term() {
         assert_eq!(
-            verdicts(["az", "ab", "abc"]),
-            [Verdict::Loses(NodeId(2)), Verdict::Stays, Verdict::Stays]
+            standings(["az", "ab", "abc"]),
+            [Standing::Loses(NodeId(2)), Standing::Stays, Standing::Stays]
         );
     }
 
     #[test]
     fn a_replica_before_the_fork_decides_nothing() {
-        let newer = Verdict::Undecided { better: None, is_last: true };
-        let older = Verdict::Undecided { better: Some(NodeId(1)), is_last: true };
-        assert_eq!(verdicts(["az", "ab", "a"]), [newer, older, Verdict::Stays]);
-        assert_eq!(verdicts(["az", "ab", "?"]), [newer, older]);
+        let newer = Standing::Undecided { better: None, is_last: true };
+        let older = Standing::Undecided { better: Some(NodeId(1)), is_last: true };
+        assert_eq!(standings(["az", "ab", "a"]), [newer, older, Standing::Stays]);
+        assert_eq!(standings(["az", "ab", "?"]), [newer, older]);
     }
 
     #[test]
     fn of_three_histories_one_goes_first() {
         let better = Some(NodeId(1));
         assert_eq!(
-            verdicts(["az", "ay", "ax"])[1..],
-            [Verdict::Undecided { better, is_last: false }, Verdict::Undecided { better, is_last: true }]
+            standings(["az", "ay", "ax"])[1..],
+            [Standing::Undecided { better, is_last: false }, Standing::Undecided { better, is_last: true }]
         );
     }
 }
