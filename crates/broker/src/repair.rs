@@ -134,7 +134,7 @@ impl Repair {
                     cx,
                     id,
                     self.logs.vouched(shard),
-                    self.logs.blocked(cx.env).any(|other| other == shard),
+                    self.logs.blocked_ticks(cx.env, shard),
                 );
             }
             _ => return copies::fetch_damaged(cx, id),

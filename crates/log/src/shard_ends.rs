@@ -60,7 +60,9 @@ impl ShardEndFiles {
     /// Also returns the newest ends that can be read.
     pub fn open<D: Disk>(disk: &D, salt: u64) -> (Self, Option<ShardEnds>) {
         let found = (0..PATHS.len()).filter_map(|number| Some((number, load(disk, salt, PATHS[number])?)));
-        let newest = found.max_by_key(|(_, ends)| ends.position);
+        // A start after damage stores its ends at the position of the last ones.
+        let newest =
+            found.max_by_key(|(_, ends)| (ends.position, ends.shards.values().any(|end| end.is_salvaged)));
         let current = newest.as_ref().map_or(0, |(number, _)| 1 - number);
         let files = Self { current, position: None, is_synced: true, may_be_sealed: true };
         let ends =

@@ -144,8 +144,8 @@ pub struct WitnessDetails {
     pub is_rewound: bool,
     /// Whether a voter has not told it yet how far it has seen its log.
     pub is_provisional: bool,
-    /// Whether it has found that no log can reach the floor.
-    pub is_blocked: bool,
+    /// For how many ticks it has found that no log can reach its floor.
+    pub blocked_ticks: Option<u64>,
     /// It has no entry up to this index.
     pub base_index: u64,
     /// The term and index of an entry that stands for all that was lost. No log needs more to be elected.

@@ -256,7 +256,7 @@ impl Comparison {
             *tick = cx.env.ticks + *pause;
             *pause = if self.verifying.is_some() { PAUSE_TICKS } else { (2 * *pause).min(PAUSE_TICKS_MAX) };
         }
-        if details.as_ref().is_some_and(|details| details.is_blocked) {
+        if details.as_ref().is_some_and(|details| details.blocked_ticks >= Some(STUCK_TICKS)) {
             self.blocked_tick = Some(cx.env.ticks);
         }
         self.responses.extend(details.map(|details| (node, (details, cx.env.ticks))));

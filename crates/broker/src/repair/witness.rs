@@ -24,7 +24,13 @@ const ENTRY_BYTES: u64 = 32;
 pub(super) struct WitnessReads(BTreeMap<CallId, (Box<LogWitness>, LogPosition)>);
 
 impl WitnessReads {
-    pub fn serve(&mut self, cx: &mut Context<'_>, id: CallId, vouched: Option<(u64, u64)>, is_blocked: bool) {
+    pub fn serve(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: CallId,
+        vouched: Option<(u64, u64)>,
+        blocked_ticks: Option<u64>,
+    ) {
         let Request::WitnessLog { shard, epoch, from, .. } = cx.calls[id].request else {
             unreachable!("another request")
         };
@@ -36,7 +42,7 @@ impl WitnessReads {
         let mut witness = Box::new(own_witness(cx, shard));
         if let Some(details) = &mut witness.details {
             details.vouched = vouched;
-            details.is_blocked = is_blocked;
+            details.blocked_ticks = blocked_ticks;
         }
         if shard == ShardId::META && (epoch < witness.epoch || from == LogWitness::BASE) {
             witness.base = shards

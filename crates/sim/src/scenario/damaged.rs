@@ -149,7 +149,11 @@ impl DamagedRun {
                 _ => self.wait(SECOND_US / 10),
             }
         }
-        violated("requests succeed", &differences(&self.sim).join("; "))
+        let shard = hcube_core::topic::slot_of(&self.topic.name, 0, SLOTS).into();
+        violated(
+            "requests succeed",
+            &format!("{}; {}", self.sim.describe(shard), differences(&self.sim).join("; ")),
+        )
     }
 
     fn publish(&mut self, records: u64) {

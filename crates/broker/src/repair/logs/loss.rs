@@ -50,6 +50,10 @@ impl LogRepairs {
         }
     }
 
+    pub fn blocked_ticks(&self, env: &Environment, shard: ShardId) -> Option<u64> {
+        Some(env.ticks - self.0.get(&shard)?.blocked_tick?)
+    }
+
     /// The shards that wait for the administrator.
     pub fn blocked<'r>(&'r self, env: &'r Environment) -> impl Iterator<Item = ShardId> + 'r {
         self.0.iter().filter(|(_, repair)| repair.is_blocked_for(env, STUCK_TICKS)).map(|(shard, _)| *shard)
@@ -127,7 +131,7 @@ impl LogRepair {
                 self.vouched = cx.replicas.shards.position(shard, end.1).map(|_| end);
                 LossStage::Closed(end)
             }
-            _ if !is_settled || self.chosen(voters) != Some(cx.env.node) => LossStage::Unknown,
+            _ if !is_settled || self.chosen(cx.env.node, voters) != Some(cx.env.node) => LossStage::Unknown,
             LossStage::Unknown => {
                 let nodes = self.witnesses.keys().copied().filter(|node| self.responds(node)).collect_tree();
                 let survey = Survey::begin(cx, shard, self.goal(voters, floor), nodes);
@@ -145,13 +149,14 @@ impl LogRepair {
         };
     }
 
-    /// The first untrusted voter that has the longest log.
-    fn chosen(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let untrusted = voters.iter().filter_map(|node| {
+    /// The first blocked voter that has the longest log. One that knows its own end may not be blocked.
+    fn chosen(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let blocked = voters.iter().filter_map(|node| {
             let witness = self.witnesses.get(node)?;
-            (!witness.details.as_ref()?.is_trusted).then_some((witness.last, Reverse(*node)))
+            (*node == own || witness.details.as_ref()?.blocked_ticks.is_some())
+                .then_some((witness.last, Reverse(*node)))
         });
-        untrusted.max().filter(|(last, _)| *last == self.longest()).map(|(_, Reverse(node))| node)
+        blocked.max().filter(|(last, _)| *last == self.longest()).map(|(_, Reverse(node))| node)
     }
 
     fn goal(&self, voters: &BTreeSet<NodeId>, floor: Option<(u64, u64)>) -> SurveyGoal {
