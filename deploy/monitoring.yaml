@@ -241,6 +241,33 @@ spec:
           summary: 'The log of a slot of {{ $labels.namespace }}/{{ $labels.hypercube }} is damaged on too many replicas'
           description: 'The slot accepts no messages. Start all peers. As the last resort, `hcube cluster scrub --accept-data-loss` continues with what is left.'
           runbook_url: docs/runbooks.md#hypercubeloglost
+      - alert: HypercubeLogBehind
+        expr: hypercube:findings{cause="log-behind"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Replicas of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} cannot vote, because its log is incomplete'
+          description: 'Its disk went back in time, or a replica is being replaced. Start all peers.'
+          runbook_url: docs/runbooks.md#hypercubelogbehind
+      - alert: HypercubeReplicasDiffer
+        expr: max by (namespace, hypercube) (hypercube:findings{cause=~"replicas-differ|replica-replaced"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A replica of {{ $labels.namespace }}/{{ $labels.hypercube }} differs from the others, or was replaced for that'
+          description: 'It serves no client until the majority has replaced it. Start all peers, and run `hcube cluster scrub`.'
+          runbook_url: docs/runbooks.md#hypercubereplicasdiffer
+      - alert: HypercubeDataLost
+        expr: max by (namespace, hypercube) (hypercube:findings{cause="data-lost"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.hypercube }} has continued without messages that were acknowledged, or may have been'
+          description: 'Disks went back in time. `hcube cluster scrub` lists topics and offsets.'
+          runbook_url: docs/runbooks.md#hypercubedatalost
       - alert: HypercubeScrubOverdue
         expr: hypercube:findings{cause="scrub-overdue"}
         for: 1d

@@ -40,6 +40,9 @@ tests:
       - {series: 'hcube_health_findings{instance="a", cause="peer-silent", peer="01"}', values: 1x1500}
       - {series: 'hcube_health_findings{instance="a", cause="damage", peer="01"}', values: 1x1500}
       - {series: 'hcube_health_findings{instance="a", cause="scrub-overdue", peer="01"}', values: 1x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="log-behind", peer="01"}', values: 1x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="replicas-differ", peer="01"}', values: 1x1500}
+      - {series: 'hcube_health_findings{instance="a", cause="data-lost"}', values: 1x1500}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 25h
@@ -47,6 +50,9 @@ tests:
           - {labels: '{alertname="HypercubePeerSilent"}', value: 1}
           - {labels: '{alertname="HypercubeRepairBehind"}', value: 1}
           - {labels: '{alertname="HypercubeScrubOverdue"}', value: 1}
+          - {labels: '{alertname="HypercubeLogBehind"}', value: 1}
+          - {labels: '{alertname="HypercubeReplicasDiffer"}', value: 1}
+          - {labels: '{alertname="HypercubeDataLost"}', value: 1}
 
   - name: damage is reported for an hour, also if it was found at the start
     interval: 1m

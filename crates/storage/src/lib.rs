@@ -6,6 +6,7 @@
 
 mod compaction;
 mod file_cache;
+mod headroom;
 mod key_map;
 mod pinned;
 mod read_result;
@@ -111,6 +112,7 @@ impl<D: Disk> Storage<D> {
             self.orphans.lock().append(&mut orphans);
         }
         self.remove(&orphans)?;
+        let _tried_again_later = self.keep_headroom();
         Ok(orphans)
     }
 
@@ -160,8 +162,13 @@ impl<D: Disk> Storage<D> {
         let file = if flush.inputs.is_empty() {
             None
         } else {
-            Some(self.write(&flush).map_err(|error| error.to_string())?)
+            let written = match self.write(&flush) {
+                Err(error) if is_full(&error) && self.spend_headroom(&flush) => self.write(&flush),
+                written => written,
+            };
+            Some(written.map_err(|error| error.to_string())?)
         };
+        let _tried_again_later = self.keep_headroom();
         let Flush { index, state, merged, .. } = flush;
         Ok(match state {
             ShardState::Metadata(meta) => Flushed { file, state: meta.encode(), files: BTreeSet::new() },

@@ -413,3 +413,19 @@ fn damage_in_a_pinned_segment_is_detected_and_not_copied() {
     let read = f.storage.read(&plan(0, vec![source]));
     assert!(matches!(read, Err(ReadError::Failed(_))), "{read:?}");
 }
+
+#[test]
+fn a_disk_without_a_free_byte_has_room_for_a_flush_that_frees_files() {
+    let mut f = fixture(4);
+    f.storage = f.storage.with_reserved_bytes(60_000);
+    f.disk.set_capacity(Some(u64::MAX));
+    let used = || u64::MAX - f.disk.free_bytes().unwrap();
+    f.disk.set_capacity(Some(used() + 200_000));
+    let first = f.storage.flush(f.flush(1, 0..2)).unwrap().file.unwrap();
+    f.disk.set_capacity(Some(u64::MAX));
+    f.disk.set_capacity(Some(used()));
+
+    let idle = Flush { state: ShardState::Omitted, ..f.flush(2, 2..4) };
+    assert!(f.storage.flush(idle.clone()).is_err());
+    assert!(f.storage.flush(Flush { merged: BTreeSet::from([first.id]), ..idle }).is_ok());
+}

@@ -285,7 +285,9 @@ impl Comparison {
             .filter(|(_, other)| own.compare(other).differs())
             .map(|(node, _)| *node)
             .collect_tree();
+        let gets_snapshot = || self.responses.values().any(|(details, _)| details.base_index > own.last().1);
         if (opponents.is_empty() && self.contradicted.is_none())
+            || (failpoints::is_enabled(Failpoint::ForkedSnapshotAccepted) && gets_snapshot())
             || failpoints::is_enabled(Failpoint::ForkIgnored)
         {
             cx.replicas.disputes.remove(&shard);

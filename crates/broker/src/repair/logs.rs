@@ -299,7 +299,8 @@ impl LogRepair {
         let details = || counted.values().filter_map(|witness| witness.details.as_deref());
         let is_complete = knows_voters
             && counted.len() == voters.len()
-            && (leader.is_some() || details().all(|details| !details.is_provisional));
+            && (counted.values().any(|witness| witness.leads)
+                || details().all(|details| !details.is_provisional));
         self.vouched = self.vouched.or(details().filter_map(|details| details.vouched).min());
         let before = if let Trust::Fenced { floor, .. } = cx.replicas.shards.trust(shard) {
             Some(floor)

@@ -44,6 +44,11 @@ pub(super) fn fill_and_delete(run: &mut RecoveringCluster) {
             }
         }
     }
+    // Each snapshot then needs more room than the disk has.
+    for number in 0..16 {
+        let _refused_by_a_full_leader =
+            run.try_publish(&run.topics[1].clone(), number % 4, MESSAGE_BYTES as usize);
+    }
     if once_in(&mut run.sim.streams.faults, 2) {
         // The outcome of the first attempt may be unknown.
         let _deleted = run.request(&Request::DeleteTopic { name: large.name.clone(), id: large.id });
