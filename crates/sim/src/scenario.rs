@@ -399,10 +399,20 @@ impl Run {
         }
     }
 
+    /// Replicas compare themselves in the background, so a request may be on its way at any instant.
+    fn await_comparisons(&mut self) {
+        for _ in 0..5 {
+            if self.sim.pending_requests() > 0 {
+                self.run_for(100_000);
+            }
+        }
+    }
+
     /// Checks that cancelled polls end on all peers, including those to which they were forwarded.
     fn check_cancellation(&mut self) {
         const NAME: &str = "no request leaks";
         self.run_for(5_000_000);
+        self.await_comparisons();
         check!(
             NAME,
             self.sim.pending_requests() == 0,
@@ -429,6 +439,7 @@ impl Run {
             self.sim.cancel(at, id);
         }
         self.run_for(1_000_000);
+        self.await_comparisons();
         check!(
             NAME,
             self.sim.pending_requests() == 0,
