@@ -154,14 +154,14 @@ stage_model() {
 stage_verify() {
     install_command kcat kcat
     build_programs
-    "$HCUBE_BIN" verify --kill --pause --partition --wipe --rollback --scale 3..5 --kafka --transactions --restore --duration 45s
-    # A full disk does not pass together with Kafka's producers yet.
+    local faults=(--kill --pause --partition --wipe --rollback --scale 3..5)
     if unshare --user --map-root-user --mount true 2>/dev/null || unshare --mount true 2>/dev/null; then
-        "$HCUBE_BIN" verify --kill --full-disk --peers 3 --duration 30s
+        faults+=(--full-disk)
     else
         source tests/skip.sh
         skip_or_fail tmpfs "--full-disk needs user namespaces or root"
     fi
+    "$HCUBE_BIN" verify "${faults[@]}" --kafka --transactions --restore --duration 45s
 }
 
 # Each documented way to install hcube, and its use outside of this repository. The longest ones compile it again.

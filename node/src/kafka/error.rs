@@ -88,6 +88,11 @@ pub(super) fn publish_code(problem: &Problem) -> i16 {
     }
 }
 
+/// Whether clients send a request again after this code. The table of the library lacks the error of a full disk.
+pub(super) fn is_repeated(code: ErrorCode) -> bool {
+    code == ErrorCode::KafkaStorageError || code.is_retriable()
+}
+
 /// The error code for a read. All clients request metadata after a temporary one, and repeat the read.
 pub(super) fn read_code(problem: &Problem) -> i16 {
     match problem.code {
@@ -195,6 +200,15 @@ pub(super) fn status(code: i16) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_batch_stays_open_after_each_temporary_problem() {
+        for code in
+            [Code::DiskFull, Code::NoLeader, Code::Overloaded, Code::PublishUnknown, Code::TooManyProducers]
+        {
+            assert!(is_repeated(publish_code(&Problem::new(code, "")).into()), "{code:?}");
+        }
+    }
 
     #[test]
     fn a_problem_has_the_same_status_as_over_http() {

@@ -183,7 +183,7 @@ impl ProducerConnection {
             {
                 response = refuse_successor(index);
             }
-            if !ErrorCode::from(response.error_code).is_retriable() {
+            if !error::is_repeated(response.error_code.into()) {
                 batches.ended(&partition, batch);
             }
             response

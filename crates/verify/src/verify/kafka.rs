@@ -29,6 +29,8 @@ pub struct KafkaProducer {
     pub rate: f64,
     /// Without idempotence, the producer repeats nothing. Its records may fail then, but must keep their order.
     pub is_idempotent: bool,
+    /// librdkafka repeats a record that a full disk has refused, even with `retries=0`. Later ones would pass it, as in Kafka.
+    pub meets_full_disks: bool,
 }
 
 impl KafkaProducer {
@@ -50,6 +52,9 @@ impl KafkaProducer {
         let mut options = vec!["-P", "-vvv", "-p", &partition];
         for setting in [delivery, &timeout, "linger.ms=0", "batch.num.messages=1"] {
             options.extend(["-X", setting]);
+        }
+        if self.meets_full_disks && !self.is_idempotent {
+            options.extend(["-X", "max.in.flight=1"]);
         }
         let mut kcat = start(&self.addresses, &self.name, &options)?;
         let (input, output) = (kcat.stdin.take(), kcat.stderr.take());
