@@ -67,7 +67,8 @@ impl Simulation {
             && self.have_met(at, other)
             && self.admits(at, other)
             && self.admits(other, at)
-            && self.may_connect(process.peer.meta(), at, other);
+            // A connection has two ends, also while their metadata differ.
+            && [at, other].iter().filter_map(|end| self.machines[*end].peer()).any(|peer| self.may_connect(peer.meta(), at, other));
         let boot_id = self.machines[other].boot_id;
         let Some(node) = self.machines[other].node else { return };
         let (next, event) = match known {
