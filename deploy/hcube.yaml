@@ -522,7 +522,7 @@ spec:
                       nullable: true
                       type: string
                     endpoint:
-                      description: URL of the server, if it is not that of the cloud provider.
+                      description: URL of the server, if it is not that of the cloud provider. With `https://{bucket}.HOST`, requests to S3 are virtual-hosted.
                       maxLength: 512
                       nullable: true
                       pattern: ^https?://[^@?#]+$
@@ -857,6 +857,9 @@ spec:
                   description: Fills a new hypercube from an archive, whose number of slots it gets. `{}` restores the newest point of `archive`, and continues that archive. It has no effect on a hypercube that exists.
                   nullable: true
                   properties:
+                    acceptDataLoss:
+                      description: Restores all that is intact. The offsets of damaged messages become holes, which Events and the log of the first peer list.
+                      type: boolean
                     at:
                       description: Selects the last restore point up to this time, such as `2026-12-17T08:00:00Z`. Retention then waits for `hcube archive resume`.
                       format: date-time
@@ -875,7 +878,7 @@ spec:
                       nullable: true
                       type: string
                     endpoint:
-                      description: URL of the server, if it is not that of the cloud provider.
+                      description: URL of the server, if it is not that of the cloud provider. With `https://{bucket}.HOST`, requests to S3 are virtual-hosted.
                       maxLength: 512
                       nullable: true
                       pattern: ^https?://[^@?#]+$
@@ -900,6 +903,9 @@ spec:
                       minLength: 1
                       nullable: true
                       type: string
+                    skipWait:
+                      description: Takes the archive over at once, without watching for three intervals whether the old hypercube still writes.
+                      type: boolean
                     topics:
                       description: Restores only these topics. Requires url.
                       items:

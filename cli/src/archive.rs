@@ -8,9 +8,7 @@ pub mod options;
 use anyhow::{bail, ensure};
 use hcube_api::archive::ArchiveOverview;
 use hcube_api::health::FindingLevel;
-use hcube_cli_common::archive::{
-    FAILING_MAX, STORE_TIMEOUT, checkpoint, enable, refusal, size_text, time_text,
-};
+use hcube_cli_common::archive::{STORE_TIMEOUT, checkpoint, enable, refusal, size_text, time_text};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table};
 
@@ -42,14 +40,11 @@ pub async fn run(
                 enable(&admins, cluster, store.address(&archive)?, schedule.interval, schedule.window)
                     .await?;
             output.info("the archive is enabled");
-            show(
-                &if no_wait { enabled } else { checkpoint(&admins, cluster, FAILING_MAX, output).await? },
-                output,
-            )
+            show(&if no_wait { enabled } else { checkpoint(&admins, cluster, None, output).await? }, output)
         }
         Sub::Checkpoint { timeout, admin } => {
             let (admins, cluster) = find(admin).await?;
-            show(&checkpoint(&admins, cluster, timeout.unwrap_or(FAILING_MAX), output).await?, output)
+            show(&checkpoint(&admins, cluster, timeout, output).await?, output)
         }
         Sub::Disable(admin) => {
             let (admins, cluster) = find(admin).await?;

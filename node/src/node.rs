@@ -309,7 +309,7 @@ impl Node {
         request: StartRestore,
     ) -> Result<Option<RestoreReport>, BootstrapError> {
         let (mut report, genesis) = match &mut *self.shared.state.lock().await {
-            State::Unbound(unbound) => unbound.restore(request),
+            State::Unbound(unbound) => unbound.restore(request).await,
             State::Running(_) => return Ok(None),
             State::Ended => return Err(BootstrapError::Start(NodeStartError::Ended)),
         };

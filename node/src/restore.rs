@@ -2,7 +2,7 @@
 //!
 //! A download makes the node no member. Only the first founder is requested to finish, and the others follow its genesis. So all
 //! begin with the same state, even if the request changes or a process ends. Nothing is repeated unless a request or a genesis
-//! arrives again: an abandoned restore must not take an archive over later.
+//! arrives again: an abandoned restore must not create a hypercube later.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +26,10 @@ use crate::config::Config;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 const BYTES_PER_SECOND_OF_PAUSE: u64 = 1 << 20;
+/// How long a request waits for the last look at the store, and how long its result counts.
+const CHECK_WAIT: Duration = Duration::from_secs(2);
+const CHECK_AGE_MAX: Duration = Duration::from_secs(10);
+const WARNINGS_MAX: usize = 1_000;
 
 /// The disk of a node that belongs to no hypercube.
 #[derive(Debug)]
@@ -53,6 +57,8 @@ struct Attempt {
     goal: Goal,
     state: Arc<Mutex<AttemptState>>,
     task: JoinHandle<()>,
+    /// Whether the old hypercube is still silent, and when that was seen. It only reads the store.
+    check: Option<JoinHandle<Result<Instant, ArchiveProblem>>>,
 }
 
 #[derive(Debug, Default)]
@@ -76,6 +82,40 @@ impl AttemptState {
             self.report.failure = None;
         }
     }
+
+    fn fail(&mut self, problem: ArchiveProblem) {
+        tracing::warn!(%problem, "cannot restore the archive");
+        let pause = Duration::from_secs(self.report.downloaded_bytes / BYTES_PER_SECOND_OF_PAUSE);
+        self.retry_at = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
+        self.report.failure = Some(failure_of(problem));
+        self.report.stage = self.report.stage.min(RestoreStage::Downloading);
+        self.ops = None;
+    }
+}
+
+impl Attempt {
+    /// The old hypercube may have continued during the download. Then the attempt fails, and the next one plans again.
+    async fn may_finish(&mut self, founder: &Founder, genesis: &Meta) -> bool {
+        loop {
+            let check = self
+                .check
+                .get_or_insert_with(|| tokio::spawn(founder.clone().check(genesis.clone()).boxed()));
+            let Ok(ended) = tokio::time::timeout(CHECK_WAIT, check).await else { return false };
+            self.check = None;
+            match ended.unwrap_or_else(|_| Err(crashed())) {
+                Ok(checked_at) if checked_at.elapsed() < CHECK_AGE_MAX => return true,
+                Ok(_) => {}
+                Err(problem) => {
+                    self.state.lock().fail(problem);
+                    return false;
+                }
+            }
+        }
+    }
+}
+
+fn crashed() -> ArchiveProblem {
+    ArchiveCause::Invalid.with("the restore has crashed; see the log of the peer")
 }
 
 impl Drop for Attempt {
@@ -90,11 +130,20 @@ impl UnboundDisk {
     }
 
     /// Starts or continues a restore. Also returns the genesis if the request can finish it.
-    pub fn restore(&mut self, mut request: StartRestore) -> (RestoreReport, Option<Meta>) {
+    pub async fn restore(&mut self, mut request: StartRestore) -> (RestoreReport, Option<Meta>) {
         let retries = std::mem::take(&mut request.retry);
         let finishes = std::mem::take(&mut request.finish);
-        let state = self.pursue(Goal::Request(request.into()), retries).lock();
-        (state.report.clone(), state.genesis.as_ref().filter(|_| finishes && state.ops.is_some()).cloned())
+        let mut genesis = {
+            let state = self.pursue(Goal::Request(request.into()), retries).lock();
+            state.genesis.as_ref().filter(|_| finishes && state.ops.is_some()).cloned()
+        };
+        let attempt = self.attempt.as_mut().expect("it was just pursued");
+        if let Some(planned) = &genesis
+            && !attempt.may_finish(&self.founder, planned).await
+        {
+            genesis = None;
+        }
+        (attempt.state.lock().report.clone(), genesis)
     }
 
     /// Returns the first operations of the log if the replicas of this genesis are on the disk. Otherwise downloads them.
@@ -130,7 +179,7 @@ impl UnboundDisk {
         let start = || {
             let state = Arc::new(Mutex::new(state));
             let task = tokio::spawn(self.founder.clone().run(goal.clone(), Arc::clone(&state)).boxed());
-            Attempt { goal, state, task }
+            Attempt { goal, state, task, check: None }
         };
         &self.attempt.get_or_insert_with(start).state
     }
@@ -147,25 +196,29 @@ impl Founder {
         };
         let result = std::panic::AssertUnwindSafe(work).catch_unwind().await;
         let mut state = state.lock();
-        match result.unwrap_or_else(|_| {
-            Err(ArchiveCause::Invalid.with("the restore has crashed; see the log of the peer"))
-        }) {
+        match result.unwrap_or_else(|_| Err(crashed())) {
             Ok(ops) => {
                 tracing::info!(bytes = state.report.downloaded_bytes, "downloaded the replicas");
                 state.ops = Some(ops);
                 state.report.stage = RestoreStage::Downloaded;
                 state.report.failure = None;
             }
-            Err(problem) => {
-                tracing::warn!(%problem, "cannot restore the archive");
-                let pause = Duration::from_secs(state.report.downloaded_bytes / BYTES_PER_SECOND_OF_PAUSE);
-                state.retry_at = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
-                state.report.failure = Some(failure_of(problem));
-            }
+            Err(problem) => state.fail(problem),
         }
     }
 
-    async fn plan(&self, request: StartRestore, state: &Mutex<AttemptState>) -> Result<Meta, ArchiveProblem> {
+    async fn check(self, genesis: Meta) -> Result<Instant, ArchiveProblem> {
+        let config = self.config.archive;
+        run_job(&self.stores(true), move || jobs::check_takeover(config, &genesis), |_| {})
+            .await
+            .map(|()| Instant::now())
+    }
+
+    async fn plan(
+        &self,
+        request: StartRestore,
+        state: &Arc<Mutex<AttemptState>>,
+    ) -> Result<Meta, ArchiveProblem> {
         let StartRestore { bootstrap, selection, plan: pinned, .. } = request;
         let stores = self.stores(selection.take_over.is_some());
         let location = location_of(&selection.store);
@@ -175,14 +228,33 @@ impl Founder {
             Some(schedule) => RestoreMode::Takeover(settings_of(&stores, location, schedule, None).await?),
             None => RestoreMode::ReadOnly { location, topics: selection.topics },
         };
-        let order = RestoreOrder { cluster: bootstrap.cluster_id, at_ms: selection.at_ms, mode, pinned };
+        let order = RestoreOrder {
+            cluster: bootstrap.cluster_id,
+            at_ms: selection.at_ms,
+            mode,
+            pinned,
+            skips_wait: selection.skip_wait,
+            accepts_loss: selection.accept_data_loss,
+        };
         let config = self.config.archive;
-        let plan = run_job(&stores, move || jobs::plan(config, order, rand::random()), |_| {}).await?;
+        let shared = Arc::clone(state);
+        let show = move |progress: JobProgress| {
+            let report = &mut shared.lock().report;
+            (report.wait_ms, report.downloaded_bytes, report.total_bytes) =
+                (progress.wait_ms, progress.done_bytes, progress.total_bytes);
+        };
+        let mut plan = run_job(&stores, move || jobs::plan(config, order, rand::random()), show).await?;
         let genesis =
             plan.genesis(bootstrap.founders.into_iter().map(Into::into).collect(), bootstrap.replication);
         let genesis = genesis.map_err(|error| ArchiveCause::Invalid.with(error.to_string()))?;
         tracing::info!(url = selection.store.url, checkpoint = plan.point.number, "restoring");
+        plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        if let Some(more @ 1..) = plan.warnings.len().checked_sub(WARNINGS_MAX) {
+            plan.warnings.truncate(WARNINGS_MAX);
+            plan.warnings.push(format!("the log of the first peer lists {more} more"));
+        }
         let report = &mut state.lock().report;
+        report.warnings = plan.warnings;
         report.stage = RestoreStage::Downloading;
         report.plan = Some(plan.pin);
         report.restore_point_ms = Some(plan.point.time_ms);

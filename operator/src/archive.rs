@@ -39,10 +39,15 @@ pub(crate) fn selection(spec: &HypercubeSpec) -> Result<Option<RestoreSelection>
         }
         (None, _) => {
             return Err(
-                "restore.url is required without archive, and for all fields of restore except at".into()
+                "restore.url is required without archive, and for all fields of restore except at, skipWait and acceptDataLoss".into()
             );
         }
     };
+    if restore.skip_wait && selection.take_over.is_none() {
+        return Err("restore.skipWait has no effect with restore.url, which never waits; remove it".into());
+    }
+    selection.skip_wait = restore.skip_wait;
+    selection.accept_data_loss = restore.accept_data_loss;
     if let Some(at) = &restore.at {
         let ms = at.parse::<Timestamp>().ok().and_then(|time| time.as_millisecond().try_into().ok());
         selection.at_ms =

@@ -118,7 +118,7 @@ pub(crate) async fn run_actions(
             rejected.push(previous.clone());
             continue;
         }
-        let Err(error) = action::run(context, input, peers, secrets, record, action).await else {
+        let Err(error) = action::run(context, input, peers, secrets, record, action, decisions).await else {
             decisions.action(action).await;
             continue;
         };

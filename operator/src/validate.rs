@@ -128,6 +128,7 @@ mod tests {
             (json!({"archive": {"url": "s3://b", "secretName": "s", "window": "1s"}}), "archive.window"),
             (json!({"archive": {"url": "s3://b", "secretName": "s"}, "featureLevel": 3}), "archive"),
             (json!({"restore": {}}), "restore.url"),
+            (json!({"restore": {"url": "s3://b", "secretName": "s", "skipWait": true}}), "restore.skipWait"),
             (json!({"restore": {"url": "s3://b", "secretName": "s", "at": "noon"}}), "restore.at"),
             (json!({"restore": {"url": "s3://b", "secretName": "s", "topics": ["a b"]}}), "restore.topics"),
             (json!({"storage": {"size": "tiny"}}), "storage.size"),

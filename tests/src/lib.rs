@@ -27,10 +27,10 @@ pub mod publisher;
 pub mod raw;
 pub mod reading;
 pub mod readme;
-pub mod s3_server;
 pub mod servers;
 pub mod skip;
 pub mod steady_traffic;
+pub mod store_server;
 pub mod tmpfs;
 pub mod wait;
 

@@ -1,4 +1,4 @@
-//! A real S3 server on 127.0.0.1, with the bucket `archive`. It is killed when dropped.
+//! A real object store on 127.0.0.1, with the bucket `archive`. It is killed when dropped.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -11,30 +11,31 @@ use crate::readme;
 use crate::wait::{eventually, seconds};
 
 #[derive(Debug)]
-pub struct S3Server {
-    pub endpoint: String,
+pub struct StoreServer {
+    pub port: u16,
     child: Child,
     dir: TempDir,
 }
 
-impl S3Server {
-    pub fn start() -> Self {
+impl StoreServer {
+    /// `script` is `seaweedfs` or `azurite`.
+    pub fn start(script: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let port = free_base_port(8);
-        let mut command = Command::new(readme::root().join("tests/seaweedfs"));
+        let port = free_base_port(9);
+        let mut command = Command::new(readme::root().join("tests").join(script));
         let child = command
             .arg(dir.path())
             .arg(port.to_string())
             .stdin(Stdio::null())
             .spawn()
             .expect("the script starts");
-        let mut server = Self { endpoint: format!("http://127.0.0.1:{port}"), child, dir };
+        let mut server = Self { port, child, dir };
         // The first run downloads it.
-        eventually("SeaweedFS", seconds(600), || {
+        eventually(script, seconds(600), || {
             let dir = server.dir.path();
             assert!(
                 matches!(server.child.try_wait(), Ok(None)),
-                "SeaweedFS has ended: {:?}",
+                "{script} has ended: {:?}",
                 std::fs::read_to_string(dir.join("log"))
             );
             dir.join("ready").exists().then_some(())
@@ -52,7 +53,7 @@ impl S3Server {
     }
 }
 
-impl Drop for S3Server {
+impl Drop for StoreServer {
     fn drop(&mut self) {
         // Errors mean that it has ended.
         let _ = (self.child.kill(), self.child.wait());

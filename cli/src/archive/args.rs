@@ -55,6 +55,8 @@ pub enum ArchiveSubcommand {
         last: usize,
     },
     /// Read and check all that a restore would download; needs no hypercube
+    ///
+    /// For each damaged object, it leaves a note in the store. The hypercube then uploads those messages again.
     #[command(alias = "check")]
     Verify {
         #[command(flatten)]

@@ -48,7 +48,7 @@ pub(super) async fn list(source: &SourceArgs, last: usize, output: &Output) -> a
     });
     output.document(&document, |_| table)?;
     output.flush()?;
-    check(&listing.damaged)?;
+    check(&listing.damaged, "Choose one of the other restore points")?;
     let oldest_ms = oldest_ms.ok_or_else(|| {
         ExitError::not_found("the archive has no restore point yet; see `hcube archive status`")
     })?;
@@ -74,7 +74,14 @@ pub(super) async fn verify(source: &SourceArgs, at_ms: Option<u64>, output: &Out
     table.row([time_text(found.point.time_ms), topics, partitions, messages, size_text(found.bytes)]);
     output.document(&document, |_| table)?;
     output.flush()?;
-    check(&found.damaged)?;
+    let repair = match &found.repair {
+        Some(Ok(())) => "If its hypercube runs, it now uploads again what it still has: wait for `hcube archive checkpoint`. Otherwise restore".to_owned(),
+        Some(Err(problem)) => format!(
+            "Its hypercube cannot be asked for a repair ({problem}): verify again with the right to write. Or restore"
+        ),
+        None => "Restore".to_owned(),
+    };
+    check(&found.damaged, &format!("{repair} with another --at, with --topics, or with --accept-data-loss"))?;
     output.info("this restore point is intact");
     Ok(())
 }
@@ -112,12 +119,11 @@ fn details(damaged: &[ArchiveProblem]) -> Vec<&str> {
     damaged.iter().map(|problem| problem.detail.as_str()).collect()
 }
 
-fn check(damaged: &[ArchiveProblem]) -> anyhow::Result<()> {
+fn check(damaged: &[ArchiveProblem], next_step: &str) -> anyhow::Result<()> {
     damaged.iter().for_each(print_error);
     ensure!(
         damaged.is_empty(),
-        "the archive is damaged in {}. If its hypercube runs, disable and enable the archive, which uploads everything again. \
-         Otherwise restore with an earlier --at, or with --topics",
+        "the archive is damaged in {}. {next_step}",
         counted(damaged.len() as u64, "place")
     );
     Ok(())

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, ensure};
 use hcube_api::archive::{CREDENTIALS_DIR, RestoreSelection, ScheduleChange};
 use hcube_cli_common::admin_pool::AdminPool;
-use hcube_cli_common::archive::{self, ArchiveUse, FAILING_MAX};
+use hcube_cli_common::archive::{self, ArchiveUse};
 use hcube_cli_common::output::Output;
 use hcube_core::ids::ClusterId;
 use hcube_objects::{ObjectStores, location_of};
@@ -25,6 +25,8 @@ impl NewArchiveArgs {
         let mut selection = RestoreSelection::new(store);
         selection.take_over = (!self.read_only && self.topics.is_empty()).then_some(schedule);
         selection.at_ms = self.at;
+        selection.skip_wait = self.skip_wait;
+        selection.accept_data_loss = self.accept_data_loss;
         selection.topics.clone_from(&self.topics);
         Ok(Some(ArchiveUse::Restore(selection)))
     }
@@ -66,7 +68,7 @@ impl NewArchiveArgs {
         Ok(())
     }
 
-    /// Enables the archive of a hypercube that is ready. A takeover has done that already.
+    /// Enables the archive of a hypercube that is ready, or waits for its takeover.
     pub async fn finish(
         &self,
         dir: &Path,
@@ -75,12 +77,20 @@ impl NewArchiveArgs {
         output: &Output,
     ) -> anyhow::Result<()> {
         let _usually_missing = fs::remove_file(dir.join(archive::RESTORE_MARK));
-        let Some(ArchiveUse::Write(store, _)) = self.usage()? else { return Ok(()) };
+        let store = match self.usage()? {
+            Some(ArchiveUse::Write(store, _)) => store,
+            Some(ArchiveUse::Restore(selection)) if selection.take_over.is_some() => {
+                let taken = archive::takeover(admins, output).await;
+                return taken
+                    .context("the hypercube is restored and runs, but has not taken the archive over");
+            }
+            _ => return Ok(()),
+        };
         let enabled =
             archive::enable(admins, cluster, store.clone(), self.schedule.interval, self.schedule.window)
                 .await;
         enabled.context("the hypercube runs, but not with this archive")?;
-        archive::checkpoint(admins, cluster, FAILING_MAX, output).await?;
+        archive::checkpoint(admins, cluster, None, output).await?;
         output.info(format_args!("archive: {}", store.url));
         Ok(())
     }

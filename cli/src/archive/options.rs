@@ -18,7 +18,7 @@ const HEADING: &str = "Archive";
 
 #[derive(Debug, Clone, Args)]
 pub struct StoreArgs {
-    /// URL of the object store, if it is not that of the cloud provider
+    /// URL of the object store, if it is not that of the cloud provider; `https://{bucket}.HOST` is virtual-hosted
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new(), requires = "archive", help_heading = HEADING)]
     store_endpoint: Option<String>,
     /// Region of the S3 bucket [default: us-east-1]
@@ -91,6 +91,12 @@ pub struct NewArchiveArgs {
     #[arg(long, alias = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',', value_parser = item::<Name>)]
     #[arg(requires = "restore", conflicts_with_all = ["interval", "window"], help_heading = HEADING)]
     pub topics: Vec<Name>,
+    /// Take the archive over at once, without watching whether the old hypercube still writes
+    #[arg(long, requires = "restore", conflicts_with_all = ["read_only", "topics"], help_heading = HEADING)]
+    pub skip_wait: bool,
+    /// Restore all that is intact; lists the damaged messages, whose offsets become holes
+    #[arg(long, requires = "restore", help_heading = HEADING)]
+    pub accept_data_loss: bool,
 }
 
 /// Returns milliseconds since 1970. A time in the future is usually a mistake of the day or the zone.

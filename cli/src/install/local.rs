@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::bail;
+use hcube_cli_common::archive::RESTORE_MARK;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table, counted};
 use hcube_cli_common::progress::Progress;
@@ -117,7 +118,17 @@ async fn up(args: UpArgs, output: &Output) -> anyhow::Result<()> {
     let options = FleetOptions { peers, slots, replication, base_port, listen };
     let lifetime = if foreground { Lifetime::Attached } else { Lifetime::Detached };
     let dir = directory(&selected)?;
-    let mut fleet = Fleet::open_or_create(&dir, options, lifetime).await?;
+    let mut opened = Fleet::open_or_create(&dir, options, lifetime).await;
+    if opened.is_err() && archive.restore && dir.join(RESTORE_MARK).exists() {
+        // The peers of a restore that has not finished have nothing to keep, so the next one may have other options.
+        let mut unfinished = open(&selected).await?;
+        if !unfinished.is_bootstrapped() {
+            unfinished.down(true).await?;
+            unfinished.clean()?;
+            opened = Fleet::open_or_create(&dir, options, lifetime).await;
+        }
+    }
+    let mut fleet = opened?;
     if archive.restore && fleet.is_bootstrapped() {
         bail!(
             "{} holds a hypercube already; start it without --restore, or restore with another --dir and --base-port",

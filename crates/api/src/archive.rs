@@ -20,7 +20,7 @@ const DAY_MS: u64 = 86_400_000;
 pub struct StoreAddress {
     /// `s3://BUCKET/PATH`, `gs://BUCKET/PATH`, `az://CONTAINER/PATH` or `file:///DIRECTORY`.
     pub url: String,
-    /// URL of the server, if it is not that of the cloud provider.
+    /// URL of the server, if it is not that of the cloud provider. With `https://{bucket}.HOST`, requests to S3 are virtual-hosted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
     /// Region of an S3 bucket. Defaults to `us-east-1`.
@@ -167,7 +167,7 @@ pub struct ArchiveOverview {
     pub schedule: ArchiveSchedule,
     /// The actual time between checkpoints, in milliseconds. Large states of the slots make it longer.
     pub interval_ms: u64,
-    /// Time of the oldest restore point.
+    /// Time of the oldest restore point from which on no damage is known.
     pub oldest_restore_point_ms: Option<u64>,
     /// Time of the newest one. A total loss costs what came after it.
     pub newest_restore_point_ms: Option<u64>,
@@ -265,13 +265,26 @@ pub struct RestoreSelection {
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
     pub topics: Vec<Name>,
+    /// A takeover does not watch whether the old hypercube still writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_wait: bool,
+    /// Continues without what is damaged. Lost offsets become holes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
 }
 
 impl RestoreSelection {
     /// All topics at the newest restore point, read-only.
     #[must_use]
     pub fn new(store: StoreAddress) -> Self {
-        Self { store, take_over: None, at_ms: None, topics: Vec::new() }
+        Self {
+            store,
+            take_over: None,
+            at_ms: None,
+            topics: Vec::new(),
+            skip_wait: false,
+            accept_data_loss: false,
+        }
     }
 }
 
@@ -312,6 +325,9 @@ impl StartRestore {
         if self.selection.take_over.is_some() && !self.selection.topics.is_empty() {
             return Err(Problem::invalid("a restore of some topics cannot take the archive over"));
         }
+        if self.selection.take_over.is_none() && self.selection.skip_wait {
+            return Err(Problem::invalid("only a takeover waits, so remove skip_wait"));
+        }
         self.selection.take_over.map_or(Ok(()), ScheduleChange::check)
     }
 }
@@ -330,10 +346,16 @@ pub struct RestoreReport {
     pub slots: Option<u16>,
     /// How much of `total_bytes` has arrived.
     pub downloaded_bytes: u64,
-    /// Size of the replicas.
+    /// Size of the replicas, or of all records while a plan looks for their damage.
     pub total_bytes: u64,
     /// Why the last attempt has failed. It stays until another attempt gets further.
     pub failure: Option<ArchiveFailure>,
+    /// How much longer a takeover watches for checkpoints of the old hypercube, in milliseconds.
+    #[serde(default)]
+    pub wait_ms: Option<u64>,
+    /// The damage that the restore goes around, and what that costs. It is known before the download.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The steps of a restore, in their order.

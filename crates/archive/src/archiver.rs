@@ -9,23 +9,24 @@ use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveState};
 use hcube_core::ids::NodeId;
 
 use crate::config::Config;
-use crate::leader::{commands, lead};
-use crate::manifest::{decode, encode};
+use crate::fetch::{AbsentRecords, fetch};
+use crate::leader::{commands, fence, lead};
+use crate::manifest::{ShardObjects, decode, encode};
 use crate::operation::{StoreRequest, StoreResult};
 use crate::store::ArchiveBucket;
 use crate::tasks::{LocalTask, TaskIo, run};
 use crate::upload::{UploadMemory, check_shared, upload};
-use crate::work::{POLL_MS, WorkOrder, WorkReport};
+use crate::work::{POLL_MS, UploadOrder, WorkOrder, WorkReport};
 
 /// Uploads the shards that its peer leads. With the leadership of the metadata, it also runs the rounds and sweeps.
 pub struct Archiver {
     io: TaskIo,
     node: NodeId,
-    /// With the term of the metadata.
-    leader: Option<((u64, ArchiveLocation), LocalTask<()>)>,
+    leader: Option<(LeaderDuty, LocalTask<()>)>,
     upload: Option<RunningUpload>,
     memory: Rc<UploadMemory>,
-    /// Commands and probes, with their calls.
+    absent: Rc<AbsentRecords>,
+    /// Commands, probes and fetches, with their calls.
     calls: Vec<(u64, LocalTask<Answer>)>,
 }
 
@@ -35,6 +36,14 @@ pub struct ArchiverOutput {
     pub peer: Vec<ArchiveOutput>,
     pub store: Vec<StoreRequest>,
     pub warnings: Vec<String>,
+}
+
+#[derive(PartialEq, Eq)]
+struct LeaderDuty {
+    /// Of the metadata.
+    term: u64,
+    location: ArchiveLocation,
+    is_fenced: bool,
 }
 
 struct RunningUpload {
@@ -62,6 +71,7 @@ impl Archiver {
             leader: None,
             upload: None,
             memory: Rc::default(),
+            absent: Rc::default(),
             calls: Vec::new(),
         }
     }
@@ -119,6 +129,10 @@ impl Archiver {
                     respond(&self.io, call, worked(&WorkReport::Failed(problem)));
                 }
             },
+            ArchiveInput::Fetch { call, shard, partition, offsets } => {
+                let fetched = fetch(self.io.clone(), self.absent.clone(), shard, partition, offsets);
+                self.calls.push((call, Box::pin(fetched)));
+            }
             ArchiveInput::Result { id, result } => self.io.peer_result(id, result),
             ArchiveInput::Urgent { shard, partitions } => {
                 _ = self.memory.urgent.borrow_mut().insert(shard, partitions)
@@ -128,17 +142,18 @@ impl Archiver {
 
     /// Starts and ends the rounds.
     fn follow(&mut self, state: &ArchiveState, term: Option<u64>) {
-        let settings = state.settings.as_ref().filter(|_| !state.is_fenced());
-        if settings.is_none() {
+        let is_fenced = state.is_fenced();
+        if state.settings.is_none() || is_fenced {
             self.memory.catalogs.take();
         }
-        if let Some(fence) = state.failure.as_ref().filter(|_| state.is_fenced() && self.leader.is_some()) {
-            self.io.warn(fence.to_string());
-        }
-        let duty = term.zip(settings).map(|(term, settings)| (term, settings.location.clone()));
+        let duty = term.zip(state.settings.as_ref());
+        let duty =
+            duty.map(|(term, settings)| LeaderDuty { term, location: settings.location.clone(), is_fenced });
         if self.leader.as_ref().map(|(duty, _)| duty) != duty.as_ref() {
             self.leader = duty.map(|duty| {
-                let task: LocalTask<()> = Box::pin(lead(ArchiveBucket::new(&self.io, &duty.1)));
+                let bucket = ArchiveBucket::new(&self.io, &duty.location);
+                let task: LocalTask<()> =
+                    if is_fenced { Box::pin(fence::watch(bucket)) } else { Box::pin(lead(bucket)) };
                 (duty, task)
             });
         }
@@ -157,16 +172,19 @@ impl Archiver {
                 };
                 self.calls.push((call, Box::pin(probe)));
             }
-            WorkOrder::Upload(order) => {
-                self.upload.take_if(|running| running.round != order.round);
-                let running = self.upload.get_or_insert_with(|| RunningUpload {
-                    round: order.round,
-                    task: Box::pin(upload(self.io.clone(), self.node, order, self.memory.clone())),
-                    report: None,
-                    polls: Vec::new(),
-                });
-                running.polls.push((call, self.io.now().mono_ms + POLL_MS));
-            }
+            WorkOrder::Upload(order) => self.upload(call, order, ShardObjects::new()),
+            WorkOrder::Replace(order, damaged) => self.upload(call, order, damaged),
         }
+    }
+
+    fn upload(&mut self, call: u64, order: UploadOrder, damaged: ShardObjects) {
+        self.upload.take_if(|running| running.round != order.round);
+        let running = self.upload.get_or_insert_with(|| RunningUpload {
+            round: order.round,
+            task: Box::pin(upload(self.io.clone(), self.node, order, damaged, self.memory.clone())),
+            report: None,
+            polls: Vec::new(),
+        });
+        running.polls.push((call, self.io.now().mono_ms + POLL_MS));
     }
 }

@@ -71,6 +71,31 @@ impl ShardCatalog {
         Ok(Self { stored: Some(StoredManifest { part, state, version }), copies, index, indexed })
     }
 
+    /// The first copy of a partition without its extents, and the extent with an offset. Reads one block of the index at most.
+    pub async fn find(
+        bucket: &ArchiveBucket,
+        shard: ShardId,
+        part: ObjectPart,
+        key: CopyKey,
+        offset: u64,
+    ) -> Result<Option<(PartitionCopy, IndexedExtent)>> {
+        let ShardManifest { mut copies, index, removed, added, .. } =
+            read_part(bucket, shard, part, manifest::decode).await?;
+        let has_offset =
+            |(of, extent): &IndexedExtent| *of == key && (extent.first..extent.end).contains(&offset);
+        let mut found = added.into_iter().find(has_offset);
+        let block =
+            index.blocks.partition_point(|(of, first, _)| (*of, *first) <= (key, offset)).checked_sub(1);
+        if let (None, Some(block)) = (found, block) {
+            let extents: Vec<IndexedExtent> =
+                read_part(bucket, shard, index.blocks[block].2, manifest::decode).await?;
+            let is_kept = |at| u32::try_from(at).is_ok_and(|at| removed.binary_search(&at).is_err());
+            let kept = (block * BLOCK_EXTENTS..).zip(extents).filter(|(at, _)| is_kept(*at));
+            found = kept.map(|(_, extent)| extent).find(has_offset);
+        }
+        Ok(copies.remove(&key).zip(found))
+    }
+
     /// Reads the state of a catalog that was just loaded.
     pub async fn read_state<T>(
         &self,

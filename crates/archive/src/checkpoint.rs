@@ -1,8 +1,9 @@
 //! The format of `checkpoints/N`: the JSON `{"crc32c":"8 digits","checkpoint":{...}}`. The checksum covers the inner object's text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use hcube_broker::PartitionId;
 use hcube_core::archive::{ArchiveCause, ArchiveState, ArchiveSummary, RestorePoint};
 use hcube_core::ids::{ClusterId, ShardId};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,37 @@ pub struct Checkpoint {
     /// The manifest of the metadata with the newest access rules.
     pub(crate) rules: Option<ObjectPart>,
     pub shards: BTreeMap<ShardId, ShardEntry>,
+    /// Whether damage was found since the last complete checkpoint.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repairing: bool,
+    /// The first complete checkpoint after the last damage. Earlier ones may not restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub intact_from: Option<RestorePoint>,
+    /// The shard that was scrubbed last, and the running time at which that began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) scrubbed: Option<(ShardId, u64)>,
+    /// Only in a [draft](Self::is_draft).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) gaps: Option<RestoreGaps>,
+}
+
+/// Where a restore differs from its restore point. All founders leave out the same records, whatever each of them can read.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct RestoreGaps {
+    /// The shards with damage.
+    pub shards: BTreeSet<ShardId>,
+    /// The slots among them that have an earlier state, or none. Their partitions continue behind a hole.
+    pub rewound: BTreeSet<ShardId>,
+    /// In order.
+    pub offsets: Vec<MissingOffsets>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct MissingOffsets {
+    pub partition: PartitionId,
+    pub first: u64,
+    /// Exclusive.
+    pub end: u64,
 }
 
 /// A shard in a checkpoint.
@@ -68,6 +100,12 @@ pub struct Takeover {
     pub restored: RestorePoint,
     /// The time that was requested.
     pub at_ms: Option<u64>,
+}
+
+impl Takeover {
+    pub(crate) fn without_time(self) -> Self {
+        Self { at_ms: None, ..self }
+    }
 }
 
 fn opening(inner: &[u8]) -> String {
@@ -100,6 +138,34 @@ impl Checkpoint {
     pub(crate) fn complete(&mut self) {
         self.newest = Some(self.point());
         self.floor = self.floor.or(self.newest);
+        if std::mem::take(&mut self.is_repairing) {
+            self.intact_from = self.newest;
+        }
+    }
+
+    /// Whether it is the plan of a restore. That is only in the metadata, and has neither an id nor a time.
+    pub(crate) fn is_draft(&self) -> bool {
+        (self.id, self.time_ms) == (0, 0)
+    }
+
+    /// Turns the draft of a takeover into the first checkpoint of the new hypercube. Damaged shards are uploaded from their start.
+    pub(crate) fn finish_draft(mut self, id: u64, time_ms: u64) -> Self {
+        (self.id, self.time_ms) = (id, time_ms);
+        let point = self.point();
+        self.takeovers.last_mut().expect("the draft of a takeover lists it").checkpoint = point;
+        match self.gaps.take() {
+            Some(gaps) => {
+                self.shards.retain(|shard, _| !gaps.shards.contains(shard));
+                self.is_repairing = true;
+            }
+            None => self.complete(),
+        }
+        self
+    }
+
+    /// The oldest restore point from which on no damage is known.
+    pub fn oldest_intact(&self) -> Option<RestorePoint> {
+        self.floor.into_iter().chain(self.intact_from).max_by_key(|point| point.number)
     }
 
     pub fn point(&self) -> RestorePoint {
@@ -116,7 +182,8 @@ impl Checkpoint {
     }
 
     pub fn summary(&self) -> ArchiveSummary {
-        let Self { number, floor: oldest, newest, pending_bytes, interval_ms, .. } = *self;
+        let Self { number, newest, pending_bytes, interval_ms, .. } = *self;
+        let oldest = self.oldest_intact();
         let bytes = self.shards.values().map(|entry| entry.bytes).sum();
         ArchiveSummary { number, oldest, newest, bytes, pending_bytes, interval_ms }
     }

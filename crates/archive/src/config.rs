@@ -17,6 +17,8 @@ pub struct Config {
     pub erase_ms: u64,
     /// An upload may take the interval, but at least this long.
     pub upload_ms_min: u64,
+    /// Running time in which the scrub reads all slots once, unless they are too large for that.
+    pub scrub_ms: u64,
 }
 
 impl Default for Config {
@@ -29,6 +31,7 @@ impl Default for Config {
             repack_ms: 3_600_000,
             erase_ms: 7 * 86_400_000,
             upload_ms_min: 10_000,
+            scrub_ms: 7 * 86_400_000,
         }
     }
 }

@@ -2,8 +2,12 @@
 
 mod contents;
 mod download;
+mod holes;
 pub(crate) mod inspect;
 pub(crate) mod plan;
+mod records;
+mod selection;
+mod takeover;
 
 use hcube_core::archive::{ArchiveCause, ArchiveLocation};
 use hcube_core::ids::{ClusterId, NodeId};
@@ -13,9 +17,9 @@ use hcube_log::disk::Disk;
 
 use self::inspect::{ArchiveListing, Verification};
 use self::plan::{RestoreOrder, RestorePlan};
-use crate::chain::ChainHead;
 use crate::config::Config;
-use crate::store::ArchiveBucket;
+use crate::head::ChainHead;
+use crate::store::{ArchiveBucket, RetryLimits};
 use crate::tasks::{ArchiveJob, Result, TaskIo};
 
 pub(crate) fn job<T: 'static>(
@@ -25,7 +29,8 @@ pub(crate) fn job<T: 'static>(
     work: impl AsyncFnOnce(ArchiveBucket) -> Result<T> + 'static,
 ) -> ArchiveJob<T> {
     let io = TaskIo::new(config, seed);
-    let bucket = ArchiveBucket::new(&io, location);
+    let mut bucket = ArchiveBucket::new(&io, location);
+    bucket.retries = RetryLimits::COMMAND;
     ArchiveJob::new(io, work(bucket))
 }
 
@@ -37,11 +42,15 @@ pub fn check_unused(
     seed: u64,
 ) -> ArchiveJob<()> {
     job(config, &location, seed, async move |bucket| {
-        if ChainHead::own(&bucket, cluster).await?.is_some() {
+        match ChainHead::find(&bucket, u64::MAX).await? {
+            Some(head) if head.newest.cluster != cluster => return Err(head.foreign(&bucket)),
             // All disks are lost, but the ID has stayed. The empty hypercube would replace the restore points.
-            let url = bucket.url();
-            return Err(ArchiveCause::Used
-                .with(format!("{url} already has an archive; restore from it, or use another URL")));
+            Some(_) => {
+                let url = bucket.url();
+                return Err(ArchiveCause::Used
+                    .with(format!("{url} already has an archive; restore from it, or use another URL")));
+            }
+            None => {}
         }
         bucket.probe(async |_| Ok(())).await
     })
@@ -52,14 +61,27 @@ pub fn list(config: Config, location: ArchiveLocation, limit: usize) -> ArchiveJ
     job(config, &location, 0, async move |bucket| inspect::list(&bucket, limit).await)
 }
 
-/// Reads all that a restore at this time would read.
+/// Reads all that a restore at this time would read, and asks the hypercube to replace what is damaged.
 pub fn verify(config: Config, location: ArchiveLocation, at_ms: Option<u64>) -> ArchiveJob<Verification> {
     job(config, &location, 0, async move |bucket| inspect::verify(&bucket, at_ms).await)
 }
 
-/// Chooses a restore point, and takes the archive over if that is ordered.
+/// Chooses a restore point. It does not change the archive: the new hypercube takes that over when it runs.
 pub fn plan(config: Config, order: RestoreOrder, seed: u64) -> ArchiveJob<RestorePlan> {
-    job(config, &order.mode.location().clone(), seed, async move |bucket| plan::plan(&bucket, &order).await)
+    job(config, &order.mode.location().clone(), seed, async move |mut bucket| {
+        bucket.retries = RetryLimits::RESTORE;
+        plan::plan(&bucket, &order).await
+    })
+}
+
+/// The last step before the hypercube of a genesis is created. Fails if it would be fenced, because the old one has continued.
+pub fn check_takeover(config: Config, genesis: &Meta) -> ArchiveJob<()> {
+    let (settings, number) = (genesis.archive.settings.clone(), genesis.archive.number);
+    let location = settings.as_ref().map(|settings| settings.location.clone()).unwrap_or_default();
+    job(config, &location, 0, async move |mut bucket| {
+        bucket.retries = RetryLimits::RESTORE;
+        if settings.is_some() { takeover::check_silent(&bucket, number).await } else { Ok(()) }
+    })
 }
 
 /// Writes the replicas of a founder to a disk without an owner, and returns the first content of its log. All sorted files that the
@@ -69,7 +91,12 @@ pub fn plan(config: Config, order: RestoreOrder, seed: u64) -> ArchiveJob<Restor
 /// If the genesis is not from a [`RestorePlan`].
 pub fn download<D: Disk>(config: Config, genesis: Meta, node: NodeId, disk: D) -> ArchiveJob<Vec<Op>> {
     let source = genesis.archive.source.clone().expect("the genesis of a restore has a source");
-    job(config, &source.location.clone(), 0, async move |bucket| {
-        download::download(bucket, &genesis, &source, node, &disk).await
+    job(config, &source.location.clone(), 0, async move |mut bucket| {
+        bucket.retries = RetryLimits::RESTORE;
+        bucket.sentinel.set(source.checkpoint.number);
+        match download::download(&bucket, &genesis, &source, node, &disk).await {
+            Err(problem) => Err(ChainHead::or_expired(&bucket, source.checkpoint.number, problem).await),
+            ops => ops,
+        }
     })
 }

@@ -3,7 +3,7 @@
 //! A part has [rows](crate::rows), the snapshot of a state, a block of an index, or a manifest. The last two are a format byte and
 //! postcard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -13,6 +13,8 @@ use hcube_core::ids::{ProducerId, ShardId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+/// The prefix of their keys.
+pub const SHARDS: &str = "shards/";
 const FORMAT: u8 = 1;
 
 /// An object of a shard.
@@ -23,9 +25,11 @@ pub(crate) struct ObjectId {
     pub random: u64,
 }
 
+pub(crate) type ShardObjects = BTreeMap<ShardId, BTreeSet<ObjectId>>;
+
 impl ObjectId {
     pub fn prefix(shard: ShardId) -> String {
-        format!("shards/{shard}/")
+        format!("{SHARDS}{shard}/")
     }
 
     pub fn key(self, shard: ShardId) -> String {
@@ -114,6 +118,11 @@ pub(crate) struct PartitionCopy {
 }
 
 impl PartitionCopy {
+    /// No transaction can abort the records below this offset.
+    pub fn final_end(&self) -> u64 {
+        self.open.iter().map(|(_, first)| *first).fold(self.end, u64::min)
+    }
+
     pub fn bytes(&self) -> u64 {
         self.extents.iter().map(|extent| u64::from(extent.part.bytes)).sum()
     }

@@ -8,21 +8,26 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use hcube_broker::PartitionId;
 use hcube_broker::request::StoredBatch;
+use hcube_core::archive::ArchiveProblem;
 use hcube_core::codec::{Reader, Writer};
 use hcube_core::ids::ShardId;
 use hcube_core::record::{Batch, messages_count};
 use hcube_log::sorted::Row;
 
 use crate::manifest::IndexedExtent;
-use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
+use crate::salvage::salvage;
+use crate::store::{ArchiveBucket, IN_FLIGHT, READS};
 use crate::tasks::Result;
 
-pub(crate) const HEADER_BYTES: usize = 20;
 /// Extents that are read together, at most.
 const WINDOW_EXTENTS: usize = 512;
 
-/// An extent with its rows, or with its damage.
-pub(crate) type ExtentRows = (IndexedExtent, Result<Vec<Row>>);
+pub(crate) struct ExtentRows {
+    pub entry: IndexedExtent,
+    /// With damage, only those that are intact.
+    pub rows: Vec<Row>,
+    pub damage: Option<ArchiveProblem>,
+}
 
 pub(crate) fn write_row(out: &mut Vec<u8>, row: &Row) {
     out.u64(row.base_offset);
@@ -44,6 +49,17 @@ pub(crate) fn hole(row: &Row, first: u64, end: u64) -> Row {
     let base_offset = row.base_offset.max(first);
     let records = u32::try_from(row.end_offset().min(end) - base_offset).expect("a part of the row");
     Row { base_offset, records, batch: Batch::hole(records).bytes().clone(), ..*row }
+}
+
+/// Cuts a hole at two offsets. Any other row may begin earlier, but must not end later.
+pub(crate) fn within(row: Row, first: u64, end: u64) -> Option<Row> {
+    if row.end_offset().min(end) <= row.base_offset.max(first) {
+        None
+    } else if messages_count(&row.batch) == 0 {
+        Some(hole(&row, first, end))
+    } else {
+        (row.end_offset() <= end).then_some(row)
+    }
 }
 
 /// The rows that cover an extent. The first batch may begin with deleted records.
@@ -101,17 +117,44 @@ async fn read_window(
     });
     let reads = stream::iter(runs).map(|run| read_run(bucket, shard, run)).buffer_unordered(IN_FLIGHT);
     let mut all = reads.try_concat().await?;
-    all.sort_unstable_by_key(|(extent, _)| *extent);
+    all.sort_unstable_by_key(|read| read.entry);
     Ok(all)
 }
 
-async fn read_run(bucket: &ArchiveBucket, shard: ShardId, run: &[IndexedExtent]) -> Result<Vec<ExtentRows>> {
+/// Reads extents that follow each other in one object.
+pub(crate) async fn read_run(
+    bucket: &ArchiveBucket,
+    shard: ShardId,
+    run: &[IndexedExtent],
+) -> Result<Vec<ExtentRows>> {
     let first = run[0].1.part;
+    let key = first.object.key(shard);
     let range = first.range().start..run[run.len() - 1].1.part.range().end;
-    let decode = |bytes: Bytes| {
-        let rows = |extent: &IndexedExtent| decode_rows(extent, extent.1.part.within(first.start, &bytes)?);
-        run.iter().map(|extent| Some((*extent, Ok(rows(extent)?)))).collect()
-    };
-    let read = split_damage(bucket.read(&first.object.key(shard), Some(range), decode).await)?;
-    Ok(read.unwrap_or_else(|damage| run.iter().map(|extent| (*extent, Err(damage.clone()))).collect()))
+    let mut reads = 0..READS;
+    let mut before = None;
+    loop {
+        let found = bucket.get_known(&key, Some(range.clone())).await?;
+        let what = if found.is_some() { "is damaged" } else { "is missing" };
+        let bytes = found.clone().unwrap_or_default();
+        let decode = |entry: &IndexedExtent| decode_rows(entry, entry.1.part.within(first.start, &bytes)?);
+        let decoded: Vec<_> = run.iter().map(decode).collect();
+        // Damage is in the store, and not in the transfer, if two reads agree.
+        if found != before && decoded.iter().any(Option::is_none) && reads.next().is_some() {
+            before = found;
+            continue;
+        }
+        let read = |(&entry, rows): (&IndexedExtent, Option<Vec<Row>>)| {
+            let damage = rows.is_none().then(|| bucket.damaged(&key, what));
+            let rows = rows.unwrap_or_else(|| {
+                let start = bytes.len().min((entry.1.part.start - first.start) as usize);
+                let rows = salvage(
+                    &entry,
+                    &bytes.slice(start..bytes.len().min(start + entry.1.part.bytes as usize)),
+                );
+                rows.into_iter().filter_map(|row| within(row, entry.1.first, entry.1.end)).collect()
+            });
+            ExtentRows { entry, rows, damage }
+        };
+        return Ok(run.iter().zip(decoded).map(read).collect());
+    }
 }

@@ -1,26 +1,53 @@
 //! The operations of a store, with retries and checks.
 
+use std::cell::Cell;
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
+use hcube_core::failpoints::{self, Failpoint};
 
+use crate::checkpoint::{CHECKPOINTS, Checkpoint};
 use crate::operation::{StoreAnswer, StoreError, StoreOperation, StoreResult};
 use crate::tasks::{Result, TaskIo};
 
 /// Small requests that one task has in flight.
 pub(crate) const IN_FLIGHT: usize = 16;
-const RETRIES: u32 = 3;
-/// The first wait before a retry. Each further one is twice as long.
+/// How often wrong bytes are read, because the transfer may be at fault.
+pub(crate) const READS: u32 = 3;
+const RETRIES_MIN: u32 = 3;
+/// The first wait before a retry. The next four are each twice as long.
 const RETRY_MS: u64 = 200;
+
+/// How long a request is repeated.
+#[derive(Clone, Copy)]
+pub(crate) struct RetryLimits {
+    retries_max: u32,
+    /// It ends earlier if no request at all has succeeded for this long.
+    silence_ms: u64,
+}
+
+impl RetryLimits {
+    /// The next round repeats what has failed.
+    pub const ROUND: Self = Self { retries_max: 8, silence_ms: 1_000 };
+    /// A user waits for the result.
+    pub const COMMAND: Self = Self { retries_max: 30, silence_ms: 20_000 };
+    /// It would begin again.
+    pub const RESTORE: Self = Self { retries_max: 40, silence_ms: 100_000 };
+}
 
 /// The objects below one URL.
 #[derive(Clone)]
 pub(crate) struct ArchiveBucket {
     pub io: TaskIo,
     pub location: Arc<ArchiveLocation>,
-    pub retries: u32,
+    pub retries: RetryLimits,
+    /// The number of a checkpoint that exists, or 0. While the store denies that one too, no object counts as missing.
+    pub sentinel: Rc<Cell<u64>>,
+    /// The monotonic time of the last answer.
+    answered_ms: Rc<Cell<u64>>,
 }
 
 /// Separates damage, after which a reader may go on with other objects, from the failures of the store.
@@ -33,7 +60,13 @@ pub(crate) fn split_damage<T>(result: Result<T>) -> Result<Result<T>> {
 
 impl ArchiveBucket {
     pub fn new(io: &TaskIo, location: &ArchiveLocation) -> Self {
-        Self { io: io.clone(), location: Arc::new(location.clone()), retries: RETRIES }
+        Self {
+            io: io.clone(),
+            location: Arc::new(location.clone()),
+            retries: RetryLimits::ROUND,
+            sentinel: Rc::default(),
+            answered_ms: Rc::default(),
+        }
     }
 
     pub fn url(&self) -> &str {
@@ -56,30 +89,90 @@ impl ArchiveBucket {
         cause.with(format!("cannot {verb} {}/{key}: {reason}", self.url()))
     }
 
-    async fn execute(&self, operation: StoreOperation) -> StoreResult {
-        for retry in 0..self.retries {
-            match self.io.store(self.location.clone(), operation.clone()).await {
-                Err(StoreError::Failed(_)) => self.io.sleep(RETRY_MS << retry).await,
-                result => return result,
-            }
+    /// Waits before a retry. Returns false instead after the last one.
+    async fn pause(&self, retry: u32, answered_ms: u64) -> bool {
+        let RetryLimits { retries_max, silence_ms } = self.retries;
+        let is_silent = self.io.now().mono_ms > answered_ms + silence_ms;
+        if retry >= retries_max || (retry >= RETRIES_MIN && is_silent) {
+            return false;
         }
-        self.io.store(self.location.clone(), operation).await
+        self.io.sleep(RETRY_MS << retry.min(4)).await;
+        true
     }
 
-    /// Reads and decodes an object, or a part of it. Bytes that do not decode are read again, because the transfer may be at fault.
+    async fn execute(&self, operation: StoreOperation) -> StoreResult {
+        let began_ms = self.io.now().mono_ms;
+        let mut retry = 0;
+        loop {
+            let result = self.io.store(self.location.clone(), operation.clone()).await;
+            if !matches!(result, Err(StoreError::Failed(_))) {
+                self.answered_ms.set(self.io.now().mono_ms);
+                return result;
+            }
+            if !self.pause(retry, self.answered_ms.get().max(began_ms)).await {
+                return result;
+            }
+            retry += 1;
+        }
+    }
+
+    /// Reads and decodes an object, or a part of it.
     pub async fn read<T>(
         &self,
         key: &str,
         range: Option<Range<u64>>,
         decode: impl Fn(Bytes) -> Option<T>,
     ) -> Result<T> {
-        for _ in 0..RETRIES {
-            let bytes = self.get(key, range.clone()).await?.ok_or_else(|| self.damaged(key, "is missing"))?;
+        for _ in 0..READS {
+            let bytes =
+                self.get_known(key, range.clone()).await?.ok_or_else(|| self.damaged(key, "is missing"))?;
             if let Some(value) = decode(bytes) {
                 return Ok(value);
             }
         }
         Err(self.damaged(key, "is damaged"))
+    }
+
+    /// Gets an object that should exist. It only counts as missing if the other answers of the store agree.
+    pub async fn get_known(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let began_ms = self.io.now().mono_ms;
+        let mut retry = 0;
+        loop {
+            let found = self.get(key, range.clone()).await?;
+            if found.is_some() || failpoints::is_enabled(Failpoint::AbsenceBelieved) {
+                return Ok(found);
+            }
+            if self.has_sentinel().await? && !self.is_listed(key).await? && self.has_sentinel().await? {
+                return self.get(key, range).await;
+            }
+            if !self.pause(retry, began_ms).await {
+                return Err(ArchiveCause::Unavailable.with(format!(
+                    "{} denies {key}, but lists it or denies its newest checkpoint too; check the store",
+                    self.url()
+                )));
+            }
+            retry += 1;
+        }
+    }
+
+    async fn is_listed(&self, key: &str) -> Result<bool> {
+        let prefix = &key[..key.rfind('/').map_or(0, |at| at + 1)];
+        Ok(self.list(prefix, Some(key[..key.len() - 1].to_owned())).await?.iter().any(|listed| listed == key))
+    }
+
+    /// A volume that is not mounted, or a proxy without its server, denies all objects.
+    async fn has_sentinel(&self) -> Result<bool> {
+        let sentinel = Checkpoint::key(self.sentinel.get());
+        if self.sentinel.get() == 0 || self.get(&sentinel, Some(0..1)).await?.is_some() {
+            return Ok(true);
+        }
+        // A sweep may have deleted it.
+        let later = self.list(CHECKPOINTS, Some(sentinel)).await?;
+        later
+            .iter()
+            .filter_map(|key| Checkpoint::number_of(key))
+            .for_each(|number| self.sentinel.set(number));
+        Ok(false)
     }
 
     pub async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
@@ -92,7 +185,7 @@ impl ArchiveBucket {
 
     /// Whether an object has exactly these bytes. `None` if it does not exist.
     pub async fn compare(&self, key: &str, bytes: &Bytes) -> Result<Option<bool>> {
-        for _ in 0..RETRIES {
+        for _ in 0..READS {
             match self.get(key, None).await?.map(|found| found == *bytes) {
                 Some(false) => {}
                 other => return Ok(other),
@@ -103,13 +196,13 @@ impl ArchiveBucket {
 
     /// Returns false if the key has other bytes.
     pub async fn create(&self, key: &str, bytes: &Bytes) -> Result<bool> {
-        for retry in 0..RETRIES {
+        for retry in 0..self.retries.retries_max {
             match self.execute(StoreOperation::Create { key: key.to_owned(), bytes: bytes.clone() }).await {
                 Ok(_) => return Ok(true),
                 // It may be an earlier attempt of ours, or one that never completes.
                 Err(StoreError::AlreadyExists) => match self.compare(key, bytes).await? {
                     Some(is_same) => return Ok(is_same),
-                    None => self.io.sleep(RETRY_MS << retry).await,
+                    None => self.io.sleep(RETRY_MS << retry.min(4)).await,
                 },
                 other => return Err(self.failed("write", key, other)),
             }

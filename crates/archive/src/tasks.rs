@@ -28,8 +28,8 @@ pub struct JobProgress {
     pub done_bytes: u64,
     /// 0 while it is unknown.
     pub total_bytes: u64,
-    /// Until this monotonic time, a takeover watches for checkpoints of the old hypercube.
-    pub waits_until_ms: Option<u64>,
+    /// How much longer a takeover watches for checkpoints of the old hypercube.
+    pub wait_ms: Option<u64>,
 }
 
 /// What tasks and their caller exchange.

@@ -1,6 +1,7 @@
 //! Formats, bad input and repacking, with archives that are written without a peer. The simulator tests the rounds.
 
 mod fixture;
+mod holes;
 
 use bytes::Bytes;
 use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveSummary};
@@ -10,6 +11,8 @@ use hcube_log::disk::faulty::FaultyDisk;
 
 use self::fixture::{SLOT, TestArchive, founder, location};
 use crate::catalog::ShardCatalog;
+use crate::head::ChainHead;
+use crate::notes::ChainNote;
 use crate::tasks::Result;
 use crate::{Checkpoint, Config, RestoreMode, RestoreOrder, RestorePlan, jobs};
 
@@ -17,6 +20,8 @@ use crate::{Checkpoint, Config, RestoreMode, RestoreOrder, RestorePlan, jobs};
 const GOLDEN: &str = include_str!("tests/level-4.txt");
 /// Commands of the metadata, and its snapshot after them.
 const GOLDEN_METADATA: &str = include_str!("tests/level-4-metadata.txt");
+
+const TAKEOVER_ID: u64 = 13_757_245_211_066_428_519;
 
 fn hex_line(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n"
@@ -26,32 +31,49 @@ fn cause<T>(result: Result<T>) -> Option<ArchiveCause> {
     result.err().map(|problem| problem.cause)
 }
 
-fn read_only(archive: &mut TestArchive, at_ms: Option<u64>, topics: &[&str]) -> Result<RestorePlan> {
-    let mode = RestoreMode::ReadOnly {
-        location: location(),
-        topics: topics.iter().map(|name| name.parse().unwrap()).collect(),
-    };
-    archive.run(jobs::plan(
-        archive.config,
-        RestoreOrder { cluster: ClusterId(2), at_ms, mode, pinned: None },
-        1,
-    ))
+fn order(cluster: u128, at_ms: Option<u64>, mode: RestoreMode) -> RestoreOrder {
+    RestoreOrder {
+        cluster: ClusterId(cluster),
+        at_ms,
+        mode,
+        pinned: None,
+        skips_wait: false,
+        accepts_loss: false,
+    }
 }
 
+fn reading(topics: &[&str]) -> RestoreMode {
+    RestoreMode::ReadOnly {
+        location: location(),
+        topics: topics.iter().map(|name| name.parse().unwrap()).collect(),
+    }
+}
+
+fn taking_over() -> RestoreMode {
+    RestoreMode::Takeover(ArchiveSettings::new(location()))
+}
+
+fn read_only(archive: &mut TestArchive, at_ms: Option<u64>, topics: &[&str]) -> Result<RestorePlan> {
+    archive.run(jobs::plan(archive.config, order(2, at_ms, reading(topics)), 1))
+}
+
+/// Also writes the first checkpoint, as the new hypercube would.
 fn take_over(archive: &mut TestArchive, cluster: u128, at_ms: Option<u64>) -> Result<RestorePlan> {
-    let mode = RestoreMode::Takeover(ArchiveSettings::new(location()));
-    archive.run(jobs::plan(
-        archive.config,
-        RestoreOrder { cluster: ClusterId(cluster), at_ms, mode, pinned: None },
-        1,
-    ))
+    let plan = archive.run(jobs::plan(archive.config, order(cluster, at_ms, taking_over()), 1))?;
+    let draft = Checkpoint::last_of(&plan.genesis(vec![founder()], 1).unwrap().archive)?;
+    let first = draft.finish_draft(TAKEOVER_ID, archive.now_ms);
+    archive.objects.insert(Checkpoint::key(first.number), first.encode());
+    Ok(plan)
+}
+
+fn download(archive: &mut TestArchive, plan: &RestorePlan, disk: &FaultyDisk) -> Result<Vec<hcube_log::Op>> {
+    let genesis = plan.genesis(vec![founder()], 1).unwrap();
+    archive.run(jobs::download(archive.config, genesis, NodeId(1), disk.clone()))
 }
 
 fn restore(archive: &mut TestArchive, topics: &[&str], disk: &FaultyDisk) -> Result<String> {
-    let genesis = read_only(archive, None, topics)?.genesis(vec![founder()], 1).unwrap();
-    archive
-        .run(jobs::download(archive.config, genesis, NodeId(1), disk.clone()))
-        .map(|ops| format!("{ops:?}"))
+    let plan = read_only(archive, None, topics)?;
+    download(archive, &plan, disk).map(|ops| format!("{ops:?}"))
 }
 
 /// With an index, and with changes since then.
@@ -119,6 +141,7 @@ fn a_damaged_object_is_named_and_never_restored() {
             for wrong in [flipped.into(), bytes.slice(..at)] {
                 archive.objects.insert(key.clone(), wrong);
                 let verified = archive.run(jobs::verify(archive.config, location(), None));
+                archive.objects.retain(|key, _| ChainNote::parse(key).is_none());
                 let restored = restore(&mut archive, &[], &FaultyDisk::new());
                 assert_eq!(verified.is_ok_and(|found| found.damaged.is_empty()), restored.is_ok());
                 failures += u32::from(restored.is_err());
@@ -158,7 +181,7 @@ fn a_damaged_checkpoint_is_only_skipped_on_request() {
     assert_eq!(cause(take_over(&mut archive, 2, None)), Some(ArchiveCause::Damaged));
     assert_eq!(cause(take_over(&mut archive, 2, Some(95_000))), Some(ArchiveCause::Damaged));
     let plan = take_over(&mut archive, 2, Some(60_000)).unwrap();
-    assert_eq!((plan.point.number, plan.pin), (2, 4));
+    assert_eq!((plan.point.number, plan.pin), (2, 3));
 }
 
 #[test]
@@ -188,6 +211,69 @@ fn a_takeover_is_refused_while_checkpoints_appear() {
     archive.next_round_ms = Some(archive.now_ms + 80_000);
     assert_eq!(cause(take_over(&mut archive, 2, None)), Some(ArchiveCause::StillWritten));
     assert_eq!(take_over(&mut archive, 2, None).unwrap().point.number, 4);
+}
+
+#[test]
+fn a_takeover_waits_unless_the_old_hypercube_is_known_to_be_gone() {
+    let waited_ms = |note: Option<ChainNote>, skips_wait| {
+        let mut archive = small();
+        archive.objects.extend(note.map(|note| (note.key(), Bytes::new())));
+        let began_ms = archive.now_ms;
+        archive
+            .run(jobs::plan(archive.config, RestoreOrder { skips_wait, ..order(2, None, taking_over()) }, 1))
+            .unwrap();
+        archive.now_ms - began_ms
+    };
+    let cases = [
+        (None, false),
+        (None, true),
+        (Some(ChainNote::Closed(3)), false),
+        (Some(ChainNote::Closed(2)), false),
+    ];
+    assert_eq!(cases.map(|(note, skips_wait)| waited_ms(note, skips_wait)), [90_000, 0, 0, 90_000]);
+}
+
+#[test]
+fn a_restore_writes_nothing_and_notices_an_old_hypercube_that_has_continued() {
+    let mut archive = small();
+    let before = archive.objects.clone();
+    let plan = archive.run(jobs::plan(archive.config, order(2, Some(30_000), taking_over()), 1)).unwrap();
+    download(&mut archive, &plan, &FaultyDisk::new()).unwrap();
+    assert_eq!(archive.objects, before);
+    let genesis = plan.genesis(vec![founder()], 1).unwrap();
+    assert_eq!(cause(archive.run(jobs::check_takeover(archive.config, &genesis))), None);
+    archive.round(2);
+    assert_eq!(
+        cause(archive.run(jobs::check_takeover(archive.config, &genesis))),
+        Some(ArchiveCause::StillWritten)
+    );
+}
+
+#[test]
+fn an_abandoned_takeover_hides_nothing_and_owns_nothing() {
+    let mut archive = small();
+    take_over(&mut archive, 2, Some(30_000)).unwrap();
+    archive.now_ms += 5_000;
+    for at_ms in [None, Some(archive.now_ms)] {
+        assert_eq!(read_only(&mut archive, at_ms, &[]).unwrap().point.number, 3);
+    }
+    assert_eq!(archive.run(jobs::list(archive.config, location(), 10)).unwrap().points.len(), 3);
+    let mut is_own = |cluster| {
+        let meta = hcube_core::meta::genesis(ClusterId(cluster), vec![founder()], 1, 1).unwrap();
+        let job = jobs::job(archive.config, &location(), 0, async move |bucket| {
+            ChainHead::own(&bucket, &meta).await.map(drop)
+        });
+        archive.run(job).is_ok()
+    };
+    assert_eq!([is_own(1), is_own(2)], [true, false]);
+}
+
+#[test]
+fn a_point_that_expires_during_its_restore_is_no_damage() {
+    let mut archive = small();
+    let plan = read_only(&mut archive, Some(30_000), &[]).unwrap();
+    (0..150).for_each(|_| archive.round(2));
+    assert_eq!(cause(download(&mut archive, &plan, &FaultyDisk::new())), Some(ArchiveCause::NoRestorePoint));
 }
 
 #[test]
@@ -246,4 +332,10 @@ fn an_index_of_several_blocks_reads_back() {
         ShardCatalog::load(&bucket, SLOT, part).await
     }));
     assert_eq!(loaded.unwrap(), archive.catalog);
+    for wanted @ (key, extent) in Vec::from_iter(archive.catalog.extents().step_by(97)) {
+        let job = jobs::job(archive.config, &location(), 0, async move |bucket| {
+            ShardCatalog::find(&bucket, SLOT, part, key, extent.first).await
+        });
+        assert_eq!(archive.run(job).unwrap().map(|(_, found)| found), Some(wanted));
+    }
 }

@@ -3,6 +3,7 @@
 mod capture;
 pub(crate) mod copy;
 pub(crate) mod repack;
+mod replace;
 mod slot;
 
 use std::cell::{Cell, RefCell};
@@ -19,6 +20,7 @@ use self::capture::ShardCapture;
 use self::slot::SlotUpload;
 use crate::catalog::ShardCatalog;
 use crate::checkpoint::{Checkpoint, ShardEntry};
+use crate::manifest::ShardObjects;
 use crate::store::ArchiveBucket;
 use crate::tasks::{Result, TaskIo};
 use crate::work::{UploadOrder, UploadedShard, WorkReport};
@@ -36,11 +38,14 @@ pub(crate) struct UploadMemory {
     pub catalogs: RefCell<BTreeMap<ShardId, ShardCatalog>>,
     /// The partitions to read first.
     pub urgent: RefCell<BTreeMap<ShardId, BTreeSet<PartitionId>>>,
+    /// The damaged objects that repacking has found.
+    found: RefCell<ShardObjects>,
 }
 
 struct PeerUpload {
     bucket: ArchiveBucket,
     order: UploadOrder,
+    damaged: ShardObjects,
     memory: Rc<UploadMemory>,
     began_ms: u64,
     deadline_ms: u64,
@@ -59,9 +64,15 @@ pub(crate) async fn upload(
     io: TaskIo,
     node: NodeId,
     order: UploadOrder,
+    mut damaged: ShardObjects,
     memory: Rc<UploadMemory>,
 ) -> WorkReport {
     let bucket = ArchiveBucket::new(&io, &order.settings.location);
+    bucket.sentinel.set(order.number.saturating_sub(1));
+    memory.found.borrow_mut().retain(|shard, _| order.shards.contains_key(shard));
+    for (shard, objects) in &*memory.found.borrow() {
+        damaged.entry(*shard).or_default().extend(objects);
+    }
     memory.urgent.take();
     memory.catalogs.borrow_mut().retain(|shard, _| order.shards.contains_key(shard));
     let captures = order.shards.keys().map(|shard| ShardCapture::confirm(&io, node, order.round, *shard));
@@ -75,8 +86,15 @@ pub(crate) async fn upload(
     queue.sort_by_cached_key(|capture| (delay_ms(&order, capture.shard), io.random()));
     let began_ms = io.now().mono_ms;
     let deadline_ms = began_ms + order.settings.interval_ms.max(io.config.upload_ms_min);
-    let upload =
-        PeerUpload { bucket, order, memory, began_ms, deadline_ms, queue: RefCell::new(queue.into()) };
+    let upload = PeerUpload {
+        bucket,
+        order,
+        damaged,
+        memory,
+        began_ms,
+        deadline_ms,
+        queue: RefCell::new(queue.into()),
+    };
     WorkReport::Uploaded(join_all((0..LANES).map(|_| upload.lane())).await.into_iter().flatten().collect())
 }
 
@@ -136,18 +154,29 @@ impl PeerUpload {
         let (cut, state) = capture.take().await?;
         let mut catalog = self.catalog(shard).await?;
         let mut writer = ObjectWriter::new(&self.bucket, shard, self.order.number, self.order.running_ms);
+        let mut damaged = self.damaged.get(&shard).cloned().unwrap_or_default();
+        if !damaged.is_empty() {
+            damaged = &damaged & &catalog.objects();
+            catalog.stored.take_if(|_| !damaged.is_empty());
+        }
         let (version, gap, pending_bytes) = match &state {
             CapturedState::Metadata(meta) => {
                 (xxhash_rust::xxh3::xxh3_64(&meta.encode_for_archive()), None, 0)
             }
             CapturedState::Slot(slot) => {
-                let mut upload = SlotUpload { capture, slot, catalog: &mut catalog, writer: &mut writer };
+                let mut upload =
+                    SlotUpload { capture, slot, catalog: &mut catalog, writer: &mut writer, damaged };
                 let urgent = || self.memory.urgent.borrow_mut().get_mut(&shard)?.pop_first();
                 let gap = upload.copy_records(self.deadline_ms, urgent).await?;
                 let until_ms = self.bucket.io.now().mono_ms + maintenance_ms.get();
-                upload.maintain(until_ms).await?;
+                let found = upload.maintain(until_ms).await?;
                 maintenance_ms.set(until_ms.saturating_sub(self.bucket.io.now().mono_ms));
-                (cut.index, gap, upload.pending_bytes())
+                let mut known = self.memory.found.borrow_mut();
+                if gap.is_none() {
+                    known.remove(&shard);
+                }
+                found.keys().for_each(|object| _ = known.entry(shard).or_default().insert(*object));
+                (cut.index, found.into_values().next().or(gap), upload.pending_bytes())
             }
         };
         let (stored, state_bytes) = match catalog.stored.filter(|stored| stored.version == version) {

@@ -9,7 +9,7 @@ use hcube_core::ids::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::ShardEntry;
-use crate::manifest::{ObjectPart, decode, encode};
+use crate::manifest::{ObjectPart, ShardObjects, decode, encode};
 use crate::tasks::{Result, TaskIo};
 
 /// An upload in progress responds after this time, so that the leader notices a peer that is gone.
@@ -21,6 +21,8 @@ pub(crate) enum WorkOrder {
     Probe { location: ArchiveLocation, key: String },
     /// Begins an upload, or waits for that of the same round.
     Upload(UploadOrder),
+    /// The same, and replaces these objects. Needs [`hcube_core::feature::ARCHIVE_REPAIR`].
+    Replace(UploadOrder, ShardObjects),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -8,7 +8,8 @@ use hcube_core::record::greatest_timestamp_ms;
 use hcube_log::sorted::Row;
 
 use crate::manifest::{ObjectId, ObjectPart, RowExtent};
-use crate::rows::{HEADER_BYTES, write_row};
+use crate::rows::write_row;
+use crate::salvage::HEADER_BYTES;
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
 

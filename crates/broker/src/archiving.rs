@@ -61,7 +61,13 @@ impl Archiving {
                 time_ms: cx.replicas.time_ms(cx.env, ShardId::META),
             },
             RoundStep::Confirm { round, shard } => return self.captures.confirm(cx, call, round, shard),
-            RoundStep::Work(body) => return self.pass_on(cx, call, ArchiveInput::Work { call, body }),
+            RoundStep::Work(body) => {
+                self.captures.keep();
+                return self.pass_on(cx, call, ArchiveInput::Work { call, body });
+            }
+            RoundStep::Fetch { shard, partition, offsets } => {
+                return self.pass_on(cx, call, ArchiveInput::Fetch { call, shard, partition, offsets });
+            }
         };
         cx.finish(call, Ok(Answer::ArchiveRound(answer)));
     }

@@ -4,6 +4,7 @@
 //! file is rewritten, or the log renewed. Damage that the log has at the start also affects the state of Raft, see `logs`. So does a disk
 //! that went back, and a replica that fails its `comparisons`. What no replica has is listed by a `survey`, and ends among the `losses`.
 
+mod archived;
 mod checks;
 mod comparisons;
 mod copies;
@@ -15,6 +16,7 @@ mod majority;
 mod metadata_copy;
 mod records;
 mod scrub;
+mod spare;
 mod survey;
 mod witness;
 
@@ -72,6 +74,10 @@ impl Repair {
             PeerNotice::Answered { origin: Origin::Survey(shard, node), result } => {
                 self.logs.surveyed(cx, *shard, *node, result)
             }
+            PeerNotice::Answered { origin: Origin::ArchivedBatch(shard), result } => {
+                self.logs.batch_fetched(cx, *shard, result)
+            }
+            PeerNotice::SnapshotTooLarge => self.logs.free_space(cx),
             PeerNotice::Tick => {
                 self.logs.tick(cx);
                 losses::tick(cx);

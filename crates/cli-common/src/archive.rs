@@ -23,7 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a peer may wait for the store before it responds.
 pub const STORE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a command waits for an archive that fails, by default.
-pub const FAILING_MAX: Duration = Duration::from_secs(60);
+const FAILING_MAX: Duration = Duration::from_secs(60);
+/// The same without a reported fault. Progress shows after each round, which takes minutes on a narrow link.
+const STALLED_MAX: Duration = Duration::from_secs(1_800);
 
 /// What a new hypercube does with an archive.
 #[derive(Debug, Clone)]
@@ -65,18 +67,32 @@ async fn restore(founders: &[Admin], mut request: StartRestore, output: &Output)
     };
     let mut progress = Progress::new(output);
     request.retry = true;
+    let mut has_warned = false;
     let report = loop {
         let report = advance_restore(&request, send).await?;
         request.retry = false;
         if let Some(failure) = &report.failure {
-            return Err(
-                explain(failure, "for a copy beside it, add --read-only").context("nothing was restored")
-            );
+            let error = explain(failure, "for a copy beside it, add --read-only");
+            let error = match failure.reason {
+                ArchiveReason::Damaged if !request.selection.accept_data_loss => {
+                    anyhow!("{error}; --accept-data-loss restores all that is intact")
+                }
+                _ => error,
+            };
+            return Err(error.context("nothing was restored, and the archive is unchanged"));
+        }
+        if !report.warnings.is_empty() && !std::mem::replace(&mut has_warned, true) {
+            progress.end();
+            report.warnings.iter().for_each(|warning| output.info(format_args!("warning: {warning}")));
         }
         progress.wait_for(&match report.stage {
             RestoreStage::Finished => break report,
-            RestoreStage::Planning if request.selection.take_over.is_some() => {
-                "the takeover, which first watches for up to three intervals whether the old hypercube still writes".into()
+            RestoreStage::Planning if let Some(ms) = report.wait_ms => format!(
+                "the takeover: {} s more to see whether the old hypercube still writes (if it is gone, --skip-wait ends this)",
+                grouped(ms.div_ceil(1000))
+            ),
+            RestoreStage::Planning if report.total_bytes > 0 => {
+                format!("the search for damage: {} of {}", size_text(report.downloaded_bytes), size_text(report.total_bytes))
             }
             RestoreStage::Planning => "the list of restore points".into(),
             _ => format!(
@@ -99,6 +115,23 @@ async fn restore(founders: &[Admin], mut request: StartRestore, output: &Output)
     Ok(slots)
 }
 
+/// Waits until a restored hypercube has written its first checkpoint, which fences the old one.
+pub async fn takeover(admins: &AdminPool, output: &Output) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    let mut progress = Progress::new(output);
+    loop {
+        let archive = admins.call(async |admin| admin.archive().await).await?;
+        let is_late = begun.elapsed() > FAILING_MAX;
+        match archive.fault {
+            _ if archive.checkpoint.is_some() => return Ok(()),
+            Some(fault) if is_late || fault.reason == ArchiveReason::Fenced => bail!("{}", fault.detail),
+            _ => ensure!(!is_late, "the store does not respond; see `hcube archive status`"),
+        }
+        progress.wait_for("the takeover of the archive");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Enables the archive. A value that is not given stays as it is.
 pub async fn enable(
     admins: &AdminPool,
@@ -119,9 +152,10 @@ pub async fn enable(
 pub async fn checkpoint(
     admins: &AdminPool,
     cluster: ClusterId,
-    failing_max: Duration,
+    timeout: Option<Duration>,
     output: &Output,
 ) -> anyhow::Result<ArchiveOverview> {
+    let (failing_max, stalled_max) = (timeout.unwrap_or(FAILING_MAX), timeout.unwrap_or(STALLED_MAX));
     let patient = admins.waiting(STORE_TIMEOUT);
     let requested =
         patient.call(async |admin| admin.request_checkpoint(cluster).await).await.map_err(refusal)?;
@@ -155,7 +189,7 @@ pub async fn checkpoint(
         };
         let stalled = advanced.1.elapsed();
         ensure!(
-            stalled < failing_max.saturating_add(Duration::from_millis(3 * archive.interval_ms)),
+            stalled < stalled_max.saturating_add(Duration::from_millis(3 * archive.interval_ms)),
             "timed out after {} s without progress; see `hcube doctor`",
             stalled.as_secs()
         );

@@ -152,7 +152,7 @@ pub struct RestoreSource {
     pub location: ArchiveLocation,
     /// The checkpoint that was chosen.
     pub point: RestorePoint,
-    /// The checkpoint to download. That of a takeover repeats `point`, and stays longer.
+    /// The checkpoint to download, unless the state has a draft. Before level 5, a takeover had written its own by then.
     pub checkpoint: RestorePoint,
     /// The first term and log index of all slots.
     pub first_index: u64,

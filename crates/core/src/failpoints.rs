@@ -223,11 +223,33 @@ pub enum Failpoint {
     FullDiskKeepsDeleted,
     /// A checkpoint lacks the records of an open transaction, whether it aborts or commits.
     OpenRecordsNotArchived,
+    /// An object counts as missing although the store denies all objects.
+    AbsenceBelieved,
+    /// A fence stays although the missing checkpoint is back.
+    FenceStays,
+    /// A takeover whose hypercube has written nothing else is the newest restore point, and owns the archive.
+    AbandonedTakeoverCounts,
+    /// A restore fails on damage in a slot that it does not need.
+    AllSlotsNeeded,
+    /// One damaged batch costs its whole extent.
+    ExtentNotSalvaged,
+    /// A requested restore point may lack objects.
+    RequestedPointNotChecked,
+    /// The loss of old restore points is not reported.
+    OldPointsNotChecked,
+    /// Wrong bytes in the archive are only found by a restore.
+    ArchiveNotScrubbed,
+    /// The replacement of a damaged object has aborted records.
+    AbortedReplaced,
+    /// Records that all replicas have lost do not return from the archive.
+    ArchiveNotAsked,
+    /// A compaction does not count the records that it removes from within a batch.
+    HolesNotCounted,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 108] = [
+    pub const ALL: [Self; 119] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -336,6 +358,17 @@ impl Failpoint {
         Self::UntrustedEndStated,
         Self::FullDiskKeepsDeleted,
         Self::OpenRecordsNotArchived,
+        Self::AbsenceBelieved,
+        Self::FenceStays,
+        Self::AbandonedTakeoverCounts,
+        Self::AllSlotsNeeded,
+        Self::ExtentNotSalvaged,
+        Self::RequestedPointNotChecked,
+        Self::OldPointsNotChecked,
+        Self::ArchiveNotScrubbed,
+        Self::AbortedReplaced,
+        Self::ArchiveNotAsked,
+        Self::HolesNotCounted,
     ];
 }
 

@@ -81,6 +81,9 @@ pub const HISTORIES: u32 = 5;
 /// Peers combine damaged copies. A loss leaves holes, and a [`LossRecord`](crate::meta::LossRecord) in the metadata.
 pub const LOSSES: u32 = 5;
 
+/// An upload replaces single objects of the archive, instead of their whole slot.
+pub const ARCHIVE_REPAIR: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -469,7 +469,7 @@ impl Meta {
     }
 
     /// Starts a new range of versions, so that topics lost in a recovery are not mistaken for deleted ones.
-    fn begin_topics_versions(&mut self) {
+    pub fn begin_topics_versions(&mut self) {
         self.topics_version = ((self.topics_version >> VERSION_BITS) + 1) << VERSION_BITS;
     }
 

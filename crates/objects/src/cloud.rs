@@ -6,16 +6,18 @@
 use std::sync::Arc;
 
 use hcube_api::archive::{CloudIdentity, StoreAddress};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::azure::{AzureAccessKey, AzureConfigKey, AzureCredential, MicrosoftAzureBuilder};
+use object_store::client::HttpClient;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ObjectStore, RetryConfig};
 
+use crate::checksum::ChecksumClient;
 use crate::credentials::{
     AWS_KEY_ID, AWS_SECRET, AWS_TOKEN, AZURE_ACCOUNT, AZURE_KEY, AZURE_SAS, GOOGLE_KEY, StoreCredentials,
 };
 use crate::error::Error;
-use crate::place::{CloudProvider, is_name};
+use crate::place::{BUCKET_IN_HOST, CloudProvider, endpoint_for, is_name};
 use crate::transport::StoreTransport;
 
 pub(crate) struct CloudSetup<'s> {
@@ -53,7 +55,11 @@ impl CloudSetup<'_> {
             .with_bucket_name(self.bucket)
             .with_http_connector(self.transport.clone())
             .with_retry(no_retries())
-            // TLS protects the body without a hash of it.
+            .with_virtual_hosted_style_request(
+                self.address.endpoint.as_ref().is_some_and(|endpoint| endpoint.contains(BUCKET_IN_HOST)),
+            )
+            .with_checksum_algorithm(Checksum::SHA256)
+            // TLS protects the body without a signature.
             .with_unsigned_payload(self.endpoint().is_none_or(|endpoint| endpoint.starts_with("https:")))
             .with_disable_bulk_delete(true);
         let mut settings = vec![(Key::Endpoint, self.endpoint()), (Key::Region, self.address.region.clone())];
@@ -90,7 +96,7 @@ impl CloudSetup<'_> {
     fn google(&self) -> Result<GoogleCloudStorageBuilder, Error> {
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_bucket_name(self.bucket)
-            .with_http_connector(self.transport.clone())
+            .with_http_connector(self.with_checksums(None))
             .with_retry(no_retries())
             .with_disable_bulk_delete(true);
         if let Some(endpoint) = self.endpoint() {
@@ -110,10 +116,17 @@ impl CloudSetup<'_> {
         if !is_name(account) {
             return Err(Error::Refused(format!("{AZURE_ACCOUNT} must be only the name of the account")));
         }
+        let uses_key = self.address.identity.is_none() && self.credentials.get(AZURE_SAS).is_none();
+        let key = self
+            .credentials
+            .get(AZURE_KEY)
+            .filter(|_| uses_key)
+            .and_then(|key| AzureAccessKey::try_new(key).ok());
+        let signer = key.map(|key| (account.to_owned(), AzureCredential::AccessKey(key)));
         let mut builder = MicrosoftAzureBuilder::new()
             .with_account(account)
             .with_container_name(self.bucket)
-            .with_http_connector(self.transport.clone())
+            .with_http_connector(self.with_checksums(signer))
             .with_retry(no_retries());
         if let Some(endpoint) = self.endpoint() {
             builder = builder.with_endpoint(endpoint);
@@ -143,8 +156,12 @@ impl CloudSetup<'_> {
         })
     }
 
+    fn with_checksums(&self, signer: Option<(String, AzureCredential)>) -> StoreTransport {
+        StoreTransport(HttpClient::new(ChecksumClient { inner: self.transport.0.clone(), signer }))
+    }
+
     fn endpoint(&self) -> Option<String> {
-        self.address.endpoint.as_ref().map(|endpoint| endpoint.trim_end_matches('/').to_owned())
+        endpoint_for(self.address, self.bucket)
     }
 
     fn variable(&self, name: &str) -> Result<String, Error> {

@@ -47,6 +47,10 @@ impl From<object_store::Error> for Error {
             (object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }, _) => {
                 Self::AlreadyExists
             }
+            // Azure deletes in batches, whose statuses are only in this text.
+            _ if cause.to_string().ends_with("(code: 403)") => {
+                Self::refused("the store responds with 403; check the credentials and their rights")
+            }
             _ if matches!(kind, Some(NotADirectory | PermissionDenied | ReadOnlyFilesystem)) => {
                 Self::Refused(format!("cannot use the store: {cause}"))
             }

@@ -10,6 +10,8 @@ use reqwest::Url;
 use crate::error::Error;
 
 const TEXT_BYTES_MAX: usize = 512;
+/// An endpoint that begins with this gets virtual-hosted requests.
+pub(crate) const BUCKET_IN_HOST: &str = "://{bucket}.";
 const FORMS: &str =
     "the URL must be s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH or file:///DIRECTORY";
 
@@ -40,9 +42,7 @@ pub(crate) fn parse(address: &StoreAddress) -> Result<StorePlace, Error> {
         }
         _ => return Err(Error::refused(FORMS)),
     };
-    if let Some(endpoint) = &address.endpoint {
-        check_endpoint(endpoint)?;
-    }
+
     if address.region.as_deref().is_some_and(|region| provider != CloudProvider::S3 || !is_name(region)) {
         return Err(Error::refused("only S3 has a region, such as eu-central-1"));
     }
@@ -50,7 +50,18 @@ pub(crate) fn parse(address: &StoreAddress) -> Result<StorePlace, Error> {
     let both = bucket.zip(Path::from_url_path(url.path()).ok());
     let (bucket, prefix) =
         both.ok_or_else(|| Error::Refused(format!("{FORMS}; the endpoint is a setting of its own")))?;
+    let endpoint =
+        if provider == CloudProvider::S3 { endpoint_for(address, bucket) } else { address.endpoint.clone() };
+    endpoint.as_deref().map_or(Ok(()), check_endpoint)?;
     Ok(StorePlace::Cloud { provider, bucket: bucket.to_owned(), prefix })
+}
+
+pub(crate) fn endpoint_for(address: &StoreAddress, bucket: &str) -> Option<String> {
+    Some(address.endpoint.as_ref()?.trim_end_matches('/').replacen(
+        BUCKET_IN_HOST,
+        &format!("://{bucket}."),
+        1,
+    ))
 }
 
 fn plain_url(text: &str, expected: &str) -> Result<Url, Error> {
@@ -73,6 +84,11 @@ fn plain_url(text: &str, expected: &str) -> Result<Url, Error> {
 fn check_endpoint(text: &str) -> Result<(), Error> {
     let expected = "the endpoint must be https://HOST[:PORT] or http://HOST[:PORT]";
     let has_scheme = text.starts_with("https://") || text.starts_with("http://");
+    if text.contains(['{', '}']) {
+        return Err(Error::refused(
+            "only an endpoint of S3 can have {bucket}, and only as in https://{bucket}.HOST",
+        ));
+    }
     if !has_scheme || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Error::refused(expected));
     }

@@ -24,6 +24,8 @@ use crate::transport::{self, StoreTransport};
 const CREDENTIALS_AGE_MAX: Duration = Duration::from_secs(1);
 /// A user waits for the first request.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(8);
+const CONTACTS_MAX: u32 = 15;
+const CONTACT_PAUSE: Duration = Duration::from_millis(400);
 
 /// Access to stores with one set of credentials. Cheap to clone.
 #[derive(Clone)]
@@ -62,10 +64,21 @@ impl ObjectStores {
     /// # Errors
     /// [`ArchiveCause::Refused`] or [`ArchiveCause::Unavailable`].
     pub async fn contact(&self, location: &ArchiveLocation) -> Result<(), ArchiveProblem> {
-        let listing = self.attempt(location, StoreOperation::List { prefix: "contact/".into(), after: None });
-        let result =
-            timeout(CONTACT_TIMEOUT, listing).await.unwrap_or_else(|_| Err(Error::late(CONTACT_TIMEOUT)));
-        result.map(drop).map_err(problem)
+        let mut last = Error::late(CONTACT_TIMEOUT);
+        let attempts = async {
+            for _ in 0..CONTACTS_MAX {
+                match self
+                    .attempt(location, StoreOperation::List { prefix: "contact/".into(), after: None })
+                    .await
+                {
+                    Err(error @ Error::Unavailable(_)) => last = error,
+                    result => return Some(result.map(drop)),
+                }
+                tokio::time::sleep(CONTACT_PAUSE).await;
+            }
+            None
+        };
+        timeout(CONTACT_TIMEOUT, attempts).await.ok().flatten().unwrap_or(Err(last)).map_err(problem)
     }
 
     /// Like [`Self::contact`], and creates a directory that does not exist.
@@ -127,7 +140,7 @@ fn open(
                 credentials: &credentials,
                 environment: &|name| std::env::var(name).ok(),
                 transport: StoreTransport(transport::client(
-                    address.endpoint.as_deref(),
+                    place::endpoint_for(&address, &bucket).as_deref(),
                     credentials.get(AUTHORITIES),
                 )?),
             };

@@ -1,5 +1,7 @@
 //! Directories, and the cloud stores with a connector that records requests and sends none.
 
+mod slow;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -27,6 +29,7 @@ struct Recorder {
     requests: Arc<Mutex<Vec<HttpRequest>>>,
     status: u16,
     code: &'static str,
+    endpoint: &'static str,
 }
 
 #[async_trait]
@@ -42,7 +45,7 @@ impl HttpService for Recorder {
 
 impl Recorder {
     fn responding(status: u16, code: &'static str) -> Self {
-        Self { requests: Arc::default(), status, code }
+        Self { requests: Arc::default(), status, code, endpoint: "https://store.invalid/" }
     }
 
     fn open(
@@ -52,10 +55,21 @@ impl Recorder {
         files: Pairs<'_>,
         variables: Pairs<'_>,
     ) -> Result<OpenBucket, Error> {
+        self.open_with(HttpClient::new(self.clone()), scheme, identity, files, variables)
+    }
+
+    fn open_with(
+        &self,
+        client: HttpClient,
+        scheme: &str,
+        identity: Option<CloudIdentity>,
+        files: Pairs<'_>,
+        variables: Pairs<'_>,
+    ) -> Result<OpenBucket, Error> {
         let dir = tempfile::tempdir().unwrap();
         files.iter().for_each(|(name, value)| std::fs::write(dir.path().join(name), value).unwrap());
         let mut address = StoreAddress::new(format!("{scheme}://bucket/prod"));
-        address.endpoint = Some("https://store.invalid/".into());
+        address.endpoint = Some(self.endpoint.into());
         address.identity = identity;
         let StorePlace::Cloud { provider, bucket, prefix } = place::parse(&address)? else {
             panic!("a directory")
@@ -67,7 +81,7 @@ impl Recorder {
             environment: &|name| {
                 variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
             },
-            transport: StoreTransport(HttpClient::new(self.clone())),
+            transport: StoreTransport(client),
         };
         Ok(OpenBucket::in_cloud(setup.build(provider)?, prefix))
     }
@@ -149,7 +163,15 @@ async fn each_provider_creates_conditionally_and_once() {
             let url = request.uri().to_string().replace("%2F", "/");
             assert!(url.starts_with("https://store.invalid/bucket/prod/a/1"), "{url}");
             assert_eq!(request.headers()[header], value);
-            assert!(request.headers().contains_key("authorization") || url.contains(SECRET));
+            assert_eq!(
+                request.headers().get_all("authorization").iter().count(),
+                usize::from(!url.contains(SECRET))
+            );
+            let (name, checksum) = match scheme {
+                "s3" => ("x-amz-checksum-sha256", "hNiYd/DUBB77a/kaFvAkjy/Vc+avBcGflr7bn4gveII="),
+                _ => ("content-md5", "eB5eJF1ptWaXm4bijSPyxw=="),
+            };
+            assert_eq!(request.headers()[name], checksum);
         }
     }
 }
@@ -190,6 +212,19 @@ async fn a_missing_bucket_is_no_missing_object() {
     for operation in [get("a/1", None), list(None), create("a/1")] {
         assert!(matches!(open("NoSuchBucket").execute(operation).await, Err(Error::Refused(_))));
     }
+    assert!(matches!(open("").execute(get("a/1", None)).await, Err(Error::Unavailable(_))));
+}
+
+#[tokio::test]
+async fn the_bucket_can_be_in_the_host_name() {
+    let recorder = Recorder {
+        endpoint: "https://{bucket}.store.invalid",
+        ..Recorder::responding(403, "PathStyleDomainForbidden")
+    };
+    let error = recorder.open("s3", None, S3_KEY, &[]).unwrap().execute(create("a/1")).await.unwrap_err();
+    assert!(error.to_string().contains("{bucket}"), "{error}");
+    assert_eq!(recorder.only_request().uri(), "https://bucket.store.invalid/prod/a/1");
+    assert!(recorder.open("az", None, &[(AZURE_ACCOUNT, "account"), (AZURE_KEY, SECRET)], &[]).is_err());
 }
 
 #[test]
@@ -245,6 +280,7 @@ async fn a_directory_has_all_four_operations() {
         bucket.execute(StoreOperation::Delete { key: "a/1".into() }).await.unwrap();
     }
     assert_eq!(bucket.execute(get("a/1", Some(0..1))).await.unwrap_err(), Error::NotFound);
+    assert!(matches!(bucket.execute(create("shards/1/1")).await, Err(Error::Unavailable(_))));
     std::fs::remove_dir_all(&root).unwrap();
     for operation in [get("a/2", None), list(None), create("a/1")] {
         assert!(matches!(bucket.execute(operation).await, Err(Error::Refused(_))));

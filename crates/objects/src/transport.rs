@@ -13,8 +13,10 @@ use reqwest::{StatusCode, Url, redirect};
 
 use crate::error::Error;
 use crate::place::ip_of;
+use crate::progress::ProgressClient;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// S3 closes idle connections after about 20 s, and a request that meets this would fail.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How much of an error response is searched for its code.
@@ -34,14 +36,16 @@ pub(crate) fn client(endpoint: Option<&str>, authorities: Option<&str>) -> Resul
         .redirect(redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .pool_idle_timeout(IDLE_TIMEOUT);
-    let is_local =
-        |url: Url| url.host_str() == Some("localhost") || ip_of(&url).is_some_and(|ip| ip.is_loopback());
+    let is_local = |url: Url| {
+        url.host_str().is_some_and(|host| host.rsplit('.').next() == Some("localhost"))
+            || ip_of(&url).is_some_and(|ip| ip.is_loopback())
+    };
     if endpoint.and_then(|endpoint| endpoint.parse().ok()).is_some_and(is_local) {
         builder = builder.no_proxy();
     }
     builder
         .build()
-        .map(HttpClient::new)
+        .map(|client| HttpClient::new(ProgressClient { client, silence: SILENCE_MAX }))
         .map_err(|error| Error::Refused(format!("cannot create an HTTP client: {error}")))
 }
 
@@ -91,7 +95,15 @@ fn failure(host: &str, status: StatusCode, code: &str) -> Option<Error> {
     let text = format!("{host} responds with {} {code}", status.as_u16()).trim_end().to_owned();
     let advice = match (status.as_u16(), code) {
         (404, "NoSuchBucket" | "ContainerNotFound") => "create the bucket, or correct the URL",
-        (304 | 404 | 409 | 412, _) => return None,
+        (404, "NoSuchKey" | "BlobNotFound") | (304 | 409 | 412, _) => return None,
+        // A proxy may respond so to all requests while its server is away.
+        (404, _) => return Some(Error::Unavailable(format!("{text}; check the endpoint"))),
+        (_, "BadDigest" | "Md5Mismatch" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch") => {
+            return Some(Error::Unavailable(format!("{text}: the upload was damaged on its way")));
+        }
+        (_, "PathStyleDomainForbidden" | "SecondLevelDomainForbidden" | "InvalidPathAccess") => {
+            "the store needs the bucket in its host name; use an endpoint such as https://{bucket}.HOST"
+        }
         (501, _) => "the store must support conditional writes",
         (408 | 416 | 429 | 500.., _) | (_, "RequestTimeout") => return Some(Error::Unavailable(text)),
         (_, "RequestTimeTooSkewed") => "correct the clock",

@@ -48,6 +48,7 @@ impl InjectedBug {
                     | F::OwnRecordsKept
                     | F::SendersMarksTaken
                     | F::TombstonesDroppedEarly
+                    | F::HolesNotCounted
                     | F::FollowerServesCompacted
                     | F::ReplacedLeaderServesCompacted
                     | F::TombstoneWaitNotRestarted
@@ -147,6 +148,16 @@ impl InjectedBug {
                     | F::RestoreBelowFloor
                     | F::HorizonNotHeld
                     | F::OpenRecordsNotArchived
+                    | F::AbsenceBelieved
+                    | F::FenceStays
+                    | F::AbandonedTakeoverCounts
+                    | F::AllSlotsNeeded
+                    | F::ExtentNotSalvaged
+                    | F::RequestedPointNotChecked
+                    | F::OldPointsNotChecked
+                    | F::ArchiveNotScrubbed
+                    | F::AbortedReplaced
+                    | F::ArchiveNotAsked
             )
         )
     }

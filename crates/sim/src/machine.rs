@@ -78,6 +78,7 @@ pub(crate) const ARCHIVE_CONFIG: hcube_archive::Config = hcube_archive::Config {
     repack_ms: 5_000,
     erase_ms: 12_000,
     upload_ms_min: 0,
+    scrub_ms: 6_000,
 };
 
 /// One end of a link.

@@ -36,6 +36,10 @@ pub(crate) struct StoreLink {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct StoreFaults {
     pub down_until_us: u64,
+    /// Until then it has no objects, and takes none.
+    pub absent_until_us: u64,
+    /// Whether it still lists them meanwhile, and has its checkpoints.
+    pub lists_absent: bool,
     /// Operations per thousand that fail, lose their answer, take effect late, or flip a bit.
     pub rate: u64,
     /// The longest delay.
@@ -61,6 +65,7 @@ pub(crate) struct SimStore {
     pub restored: Option<Rc<RestoredCluster>>,
     /// The object that was damaged on purpose.
     pub injured: Option<String>,
+
     pub report: ArchiveRunReport,
     late: Vec<(u64, StoreOperation)>,
     /// Each key has one wrong read at most. Several in a row are damage.
@@ -69,6 +74,19 @@ pub(crate) struct SimStore {
 
 pub(crate) fn location() -> ArchiveLocation {
     ArchiveLocation { url: "sim://archive".to_owned(), ..ArchiveLocation::default() }
+}
+
+/// The restore of all topics at the newest restore point up to a checkpoint.
+pub(crate) fn read_only(pin: u64) -> RestoreOrder {
+    let mode = RestoreMode::ReadOnly { location: location(), topics: Vec::new() };
+    RestoreOrder {
+        cluster: ClusterId(0),
+        at_ms: None,
+        mode,
+        pinned: Some(pin),
+        skips_wait: false,
+        accepts_loss: false,
+    }
 }
 
 /// Runs a job to its end. Only its own waits take time.
@@ -116,6 +134,15 @@ impl SimStore {
         let failed = Err(StoreError::Failed("timed out".to_owned()));
         if now_us < faults.down_until_us {
             return failed;
+        }
+        let is_denied =
+            matches!(&operation, StoreOperation::Get { key, .. } if !key.starts_with(CHECKPOINTS));
+        if now_us < faults.absent_until_us && (is_denied || !faults.lists_absent) {
+            return match operation {
+                StoreOperation::Get { .. } => Err(StoreError::NotFound),
+                StoreOperation::List { .. } => Ok(StoreAnswer::Keys(Vec::new())),
+                StoreOperation::Create { .. } | StoreOperation::Delete { .. } => failed,
+            };
         }
         if rng.below(1_000) >= faults.rate {
             let floor = self.floor();
@@ -192,7 +219,10 @@ impl SimStore {
         if let Some(before) = before.filter(|before| before.number != floor) {
             check!(KEPT, before.number < floor, "the floor falls from {before:?} to {floor}");
             let chosen = self
-                .plan(new.number, Some(before.time_ms), &mut BTreeSet::new())
+                .plan(
+                    RestoreOrder { at_ms: Some(before.time_ms), ..read_only(new.number) },
+                    &mut BTreeSet::new(),
+                )
                 .map(|plan| plan.point.number);
             check!(
                 KEPT,
@@ -205,15 +235,47 @@ impl SimStore {
             self.report.incomplete += 1;
             return;
         }
+        if let Some(takeover) = new.takeover() {
+            let mut keys = self.needed.get(&takeover.restored.number).cloned().unwrap_or_default();
+            keys.retain(|key| !key.starts_with(CHECKPOINTS) && !key.starts_with("shards/0/"));
+            self.needed.insert(new.number, keys);
+            return;
+        }
         self.report.restored += 1;
-        self.restored = match self.restore(new) {
-            Ok(restored) => Some(Rc::new(restored)),
-            Err(problem) if self.injured.as_ref().is_some_and(|key| problem.detail.contains(key)) => None,
-            Err(problem) => violated(
+        let mut keys = BTreeSet::new();
+        let restored = self.restore(read_only(new.number), &mut keys);
+        let is_injured = |text: &str| self.injured.as_ref().is_some_and(|key| text.contains(key));
+        self.restored = match restored {
+            Ok((restored, warnings)) if warnings.is_empty() => {
+                self.needed.insert(new.number, keys);
+                Some(Rc::new(restored))
+            }
+            Ok((_, warnings)) if warnings.iter().all(|warning| is_injured(warning)) => None,
+            Err(problem) if is_injured(&problem.detail) => None,
+            other => violated(
                 "complete checkpoints can be restored",
-                &format!("checkpoint {}: {problem}", new.number),
+                &format!("checkpoint {}: {:?}", new.number, other.map(|(_, warnings)| warnings)),
             ),
         };
+    }
+
+    /// Damages an object, or removes it. Returns whether only one bit has changed.
+    pub fn injure(&mut self, key: &str, rng: &mut Rng) -> bool {
+        self.injured = Some(key.to_owned());
+        let bytes = self.objects.remove(key).expect("the object exists");
+        let length = usize::try_from(rng.below(bytes.len() as u64)).expect("small");
+        let (wrong, is_flipped) = match rng.below(5) {
+            0 => return false,
+            1 => (bytes.slice(..length), false),
+            2 => {
+                let mut zeroed = bytes.to_vec();
+                zeroed[length..].iter_mut().take(200).for_each(|byte| *byte = 0);
+                (zeroed.into(), false)
+            }
+            _ => (flip(&bytes, rng), true),
+        };
+        self.objects.insert(key.to_owned(), wrong);
+        is_flipped
     }
 
     /// Runs a job without faults, and notes the keys that it reads.
@@ -230,34 +292,26 @@ impl SimStore {
 
     fn plan(
         &mut self,
-        pin: u64,
-        at_ms: Option<u64>,
+        order: RestoreOrder,
         keys: &mut BTreeSet<String>,
     ) -> Result<RestorePlan, ArchiveProblem> {
-        let mode = RestoreMode::ReadOnly { location: location(), topics: Vec::new() };
-        self.read_only(
-            jobs::plan(
-                ARCHIVE_CONFIG,
-                RestoreOrder { cluster: ClusterId(0), at_ms, mode, pinned: Some(pin) },
-                0,
-            ),
-            keys,
-        )
+        self.read_only(jobs::plan(ARCHIVE_CONFIG, order, 0), keys)
     }
 
-    fn restore(&mut self, checkpoint: &Checkpoint) -> Result<RestoredCluster, ArchiveProblem> {
-        let mut keys = BTreeSet::new();
-        let genesis = self
-            .plan(checkpoint.number, None, &mut keys)?
-            .genesis(founders(1, 1), 1)
-            .expect("valid founders");
+    /// Returns the warnings too.
+    pub fn restore(
+        &mut self,
+        order: RestoreOrder,
+        keys: &mut BTreeSet<String>,
+    ) -> Result<(RestoredCluster, Vec<String>), ArchiveProblem> {
+        let plan = self.plan(order, keys)?;
+        let genesis = plan.genesis(founders(1, 1), 1).expect("valid founders");
         let disk = FaultyDisk::new();
-        let ops = self
-            .read_only(jobs::download(ARCHIVE_CONFIG, genesis.clone(), NodeId(1), disk.clone()), &mut keys)?;
-        self.needed.insert(checkpoint.number, keys);
+        let ops =
+            self.read_only(jobs::download(ARCHIVE_CONFIG, genesis.clone(), NodeId(1), disk.clone()), keys)?;
         let mut restored = RestoredCluster::new(genesis);
         restored.add_replicas(&disk, &ops);
-        Ok(restored)
+        Ok((restored, plan.warnings))
     }
 }
 

@@ -45,6 +45,12 @@ fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
     match bug.failpoint() {
         Some(F::RestoredProducerKeepsId) => matches!(disaster, D::TotalLoss | D::OldClusterRuns),
         Some(F::ExistingCheckpointAccepted | F::CheckpointsNotListed) => disaster == D::OldClusterRuns,
+        Some(F::AbandonedTakeoverCounts) => disaster == D::AbandonedRestores,
+        Some(F::AllSlotsNeeded | F::ExtentNotSalvaged) => disaster == D::RestoreWithHoles,
+        Some(
+            F::RequestedPointNotChecked | F::OldPointsNotChecked | F::ArchiveNotScrubbed | F::AbortedReplaced,
+        ) => disaster == D::DamagedObjects,
+        Some(F::ArchiveNotAsked) => disaster == D::DamagedDisks,
         Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
             disaster == D::DisturbedBarriers
         }

@@ -210,7 +210,7 @@ fn transactions_are_atomic_under_all_faults() {
 
 #[test]
 fn archives_restore_one_instant_under_all_faults() {
-    let reports = run_all(seeds().div_ceil(4).max(7), run_archived);
+    let reports = run_all(seeds().div_ceil(4).max(10), run_archived);
     let sum = |of: fn(&ArchiveRunReport) -> u64| reports.iter().map(of).sum::<u64>();
     let counts = [
         ("restored checkpoints", sum(|r| r.restored)),

@@ -100,7 +100,8 @@ impl<D: Disk> ChunkWriter<'_, D> {
         let greatest_ms = greatest_timestamp_ms(&row.batch, row.timestamp_ms);
         self.chunk.greatest_ms = self.chunk.greatest_ms.zip(greatest_ms).map(|(one, other)| one.max(other));
         self.chunk.bytes += row.batch.len() as u64;
-        self.chunk.holes += u64::from(row.records - batch.messages_count());
+        let is_counted = batch.messages_count() == 0 || !failpoints::is_enabled(Failpoint::HolesNotCounted);
+        self.chunk.holes += u64::from(row.records - batch.messages_count()) * u64::from(is_counted);
         self.next = row.end_offset();
         self.file.append(&row)?;
         Ok(())

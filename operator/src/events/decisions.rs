@@ -80,6 +80,13 @@ impl Decisions<'_> {
         self.publish(format!("{reason} {note}"), reason, note).await;
     }
 
+    pub async fn warning(&mut self, reason: &str, note: String) {
+        if !self.previous.contains(&note) {
+            self.events.warning(self.hypercube, reason, note.clone()).await;
+        }
+        self.current.insert(note);
+    }
+
     async fn publish(&mut self, decision: String, reason: &str, note: String) {
         if !self.previous.contains(&decision) {
             tracing::info!(name = self.names.name, reason, "{note}");

@@ -14,6 +14,7 @@ use super::apply::{ignore_gone, with_uid};
 use super::archive;
 use crate::context::Context;
 use crate::error::Error;
+use crate::events::decisions::Decisions;
 use crate::names::{FIELD_MANAGER, JOINED_ANNOTATION, ObjectNames, RETIRED_ANNOTATION};
 use crate::peers::any_peer::send_to_any;
 use crate::peers::{MemberChange, PeerEndpoint};
@@ -32,6 +33,7 @@ pub(super) async fn run(
     secrets: &HypercubeSecrets,
     record: &mut BootstrapRecord,
     action: &PlanAction,
+    decisions: &mut Decisions<'_>,
 ) -> Result<(), Error> {
     match action {
         PlanAction::AssignClusterId { peers } => {
@@ -49,7 +51,7 @@ pub(super) async fn run(
             Ok(())
         }
         PlanAction::Restore { cluster, members } => {
-            archive::restore(context, input, peers, bootstrap(input, *cluster, members)).await?;
+            archive::restore(context, input, peers, bootstrap(input, *cluster, members), decisions).await?;
             record.bootstrapped = true;
             Ok(())
         }

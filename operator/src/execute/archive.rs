@@ -7,8 +7,12 @@ use hcube_core::ids::{ClusterId, Vertex};
 use crate::archive::{self, ARCHIVE, RESTORE};
 use crate::context::Context;
 use crate::error::Error;
+use crate::events::decisions::Decisions;
 use crate::peers::{MemberChange, PeerEndpoint};
 use crate::plan::{Notice, PlanAction, PlanInput, Severity};
+
+/// The log of the first peer has all of them.
+const WARNING_EVENTS_MAX: usize = 10;
 
 /// An empty hypercube must not take the place of one whose archive is at this URL.
 pub(super) async fn check_unused(
@@ -41,6 +45,7 @@ pub(super) async fn restore(
     input: PlanInput<'_>,
     peers: &[PeerEndpoint],
     bootstrap: Bootstrap,
+    decisions: &mut Decisions<'_>,
 ) -> Result<(), Error> {
     let selection =
         archive::selection(input.spec).map_err(Error::Object)?.expect("only planned with spec.restore");
@@ -50,12 +55,19 @@ pub(super) async fn restore(
         async move { Ok::<_, Error>(context.peers.restore(peer.ok_or(Error::NoResponse)?, &request).await?) }
     };
     let report = hcube_client::advance_restore(&StartRestore::new(bootstrap, selection), send).await?;
+    for warning in report.warnings.into_iter().take(WARNING_EVENTS_MAX) {
+        decisions.warning("RestoredWithDamage", warning).await;
+    }
     match (report.stage, report.failure, report.restore_point_ms) {
         (RestoreStage::Finished, ..) => Ok(()),
         (_, Some(failure), _) => Err(Error::Archive(failure)),
-        (_, _, None) => Err(Error::Restoring(
-            "choosing the restore point; a takeover waits until no more checkpoints appear".into(),
-        )),
+        (_, _, None) => Err(Error::Restoring(match report.wait_ms {
+            Some(ms) => format!(
+                "watching for {} min more whether the old hypercube still writes; if it is gone, set restore.skipWait",
+                ms.div_ceil(60_000)
+            ),
+            None => "choosing and checking the restore point".into(),
+        })),
         (_, _, Some(ms)) => {
             // Each new message causes another reconcile.
             let percent = report.downloaded_bytes * 100 / report.total_bytes.max(1);
@@ -90,6 +102,11 @@ pub(super) fn notice(input: PlanInput<'_>, action: &PlanAction, error: &Error) -
         }
         (ArchiveReason::InUse, PlanAction::Restore { .. }, _) => {
             "; for a copy beside it, use restore.url instead of archive".into()
+        }
+        (ArchiveReason::Damaged, PlanAction::Restore { .. }, _)
+            if restore.is_some_and(|restore| !restore.accept_data_loss) =>
+        {
+            "; choose another restore.at, or set restore.acceptDataLoss for all that is intact".into()
         }
         (ArchiveReason::StoreRefused, _, Some(name)) => {
             format!("; see {}", input.kubectl(&format!("describe secret {name}")))

@@ -1,4 +1,4 @@
-//! A namespace is deleted under an exactly-once program, and `kubectl apply` brings its hypercube back.
+//! A namespace or the volumes are deleted, and `kubectl apply` brings the hypercube back.
 
 use std::process::Command;
 
@@ -83,6 +83,30 @@ fn each_restored_input_is_in_the_output_exactly_once() {
     });
     assert!(outputs == inputs, "{} outputs differ from {} inputs", outputs.len(), inputs.len());
     let _ = new.hcube_port_forwarded(&["archive", "checkpoint"]).ok();
+}
+
+#[test]
+fn a_volume_holds_the_archive_and_a_takeover_can_skip_its_wait() {
+    let namespace = Namespace::exclusive("hct-archive-claim");
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    namespace.apply(&[json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "archive"}, "spec": claim})]);
+    let mut spec = spec(3);
+    spec["archive"] = json!({"url": "file:///archive/demo", "claimName": "archive", "interval": "1h"});
+    let old = Hypercube::apply(&namespace, "old", &spec, 3);
+    old.create_topic("bills", PARTITIONS);
+    let _ = old.hcube(&["publish", "bills", "1", "2", "3"]).ok();
+    let _ = old.hcube_port_forwarded(&["archive", "checkpoint"]).ok();
+    let _ = namespace.kubectl(&["delete", "hypercube", "old", "--cascade=foreground", "--timeout=110s"]).ok();
+
+    let new = Hypercube::connect(&namespace, "new", 3);
+    spec["restore"] = json!({});
+    namespace.apply(&[resource("new", &spec)]);
+    let _ = new.wait_until("shows its wait", |object| object["status"].to_string().contains("min more"));
+    spec["restore"] = json!({"skipWait": true});
+    namespace.apply(&[resource("new", &spec)]);
+    let _ = new.wait_complete();
+    assert_eq!(values(&new, "bills"), ["1", "2", "3"]);
+    let _ = new.wait_until("is Archiving", |object| holds(object, "Archiving", true));
 }
 
 /// The committed messages, sorted.

@@ -1,6 +1,7 @@
-//! The continuous backup and the restore, with a directory and with a real S3 server.
+//! The continuous backup and the restore, with a directory and with real object stores.
 
-mod s3;
+mod damage;
+mod stores;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -156,7 +157,7 @@ fn an_earlier_time_is_restored_beside_the_hypercube_or_in_its_place() {
     let _ = hcube(&copy, &format!("archive enable {path}")).expect_code(1);
     all(&old, &["archive checkpoint", "local down"]);
 
-    let _ = up(&new, &format!("--archive {path} --restore --at {at} --interval 1s")).ok();
+    let _ = up(&new, &format!("--archive {path} --restore --at {at} --interval 1s --skip-wait")).ok();
     assert_eq!(messages(&new, "t", 2), expected);
     assert_eq!(hcube(&new, "archive checkpoint").json()["retention_paused"], true);
     assert_eq!(hcube(&new, "archive resume").json()["retention_paused"], false);
@@ -174,40 +175,6 @@ fn an_earlier_time_is_restored_beside_the_hypercube_or_in_its_place() {
             .count(),
         1
     );
-}
-
-#[test]
-fn a_damaged_object_is_named_and_never_restored() {
-    let (_dir, path) = directory();
-    let old = started(1, &format!("--slots 4 --archive {path}"));
-    all(&old, &["topic create t", "publish t precious", "archive checkpoint", "archive disable"]);
-    let (object, position) = files_with(Path::new(&path), "precious").remove(0);
-    let name = object.file_name().unwrap().to_str().unwrap();
-    let mut bytes = fs::read(&object).unwrap();
-    bytes[position] ^= 1;
-    let new = LocalCluster::unstarted(Shape::of(2), false);
-    let restore = format!("--archive {path} --restore --read-only");
-    for content in [Some(&bytes[..]), Some(&bytes[..position]), None] {
-        content.map_or_else(|| fs::remove_file(&object), |content| fs::write(&object, content)).unwrap();
-        let verified = hcube(&old, &format!("archive verify {path}")).expect_code(1);
-        for error in [verified.stderr, refused(&new, &restore)] {
-            assert!(error.contains(name), "{error}");
-        }
-    }
-    all(&old, &[&format!("archive enable {path}"), &format!("archive verify {path}")]);
-    let _ = up(&new, &restore).ok();
-    assert_eq!(messages(&new, "t", 1), messages(&old, "t", 1));
-}
-
-#[test]
-fn a_requested_checkpoint_finds_and_replaces_missing_objects() {
-    let (_dir, path) = directory();
-    let old = started(1, &format!("--slots 4 --archive {path}"));
-    all(&old, &["topic create t", "publish t precious", "archive checkpoint"]);
-    fs::remove_file(files_with(Path::new(&path), "precious").remove(0).0).unwrap();
-    all(&old, &["archive checkpoint"]);
-    wait_for_fault(&old, "damaged");
-    all(&old, &["archive checkpoint", &format!("archive verify {path}")]);
 }
 
 #[test]

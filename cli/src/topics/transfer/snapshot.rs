@@ -67,8 +67,8 @@ pub struct SnapshotReader {
     client: Client,
     topic: Name,
     has_append_times: bool,
-    /// Whether the topic has holes without a compaction. No later message replaces those.
-    had_transactions: bool,
+    /// Whether the topic has holes without a compaction, of transactions or losses. No later message replaces those.
+    has_other_holes: bool,
     /// Empty without transactions. With them, no later message is read, because it would be part of a transaction only.
     cut: Vec<PartitionCut>,
     from: Start,
@@ -109,7 +109,7 @@ impl SnapshotReader {
             client: client.clone(),
             topic: details.topic.name.clone(),
             has_append_times: TypedSettings::of(&details.settings).has_append_times,
-            had_transactions: had_transactions(details),
+            has_other_holes: had_transactions(details),
             cut: Vec::new(),
             from: Start::Earliest,
             partitions: partitions.collect(),
@@ -183,10 +183,10 @@ impl SnapshotReader {
         self.partitions.iter().map(|partition| partition.read).collect()
     }
 
-    /// The holes of transactions may hide a compaction that began meanwhile. A tombstone that was removed meanwhile may belong to a value
+    /// Other holes may hide a compaction that began meanwhile. A tombstone that was removed meanwhile may belong to a value
     /// that was read before.
     async fn check_compaction(&self) -> anyhow::Result<()> {
-        if self.had_transactions && was_compacted(&self.client.topic_details(&self.topic).await?) {
+        if self.has_other_holes && was_compacted(&self.client.topic_details(&self.topic).await?) {
             return Err(Overtaken::Compaction.into());
         }
         if self
@@ -255,10 +255,9 @@ impl SnapshotReader {
         };
         let cut = self.cut.get(usize::from(partition));
         let follows_hole = base_offset > at.next && (at.read.messages > 0 || at.horizon.is_some());
-        if (follows_hole || frame.batch.is_sparse()) && !self.had_transactions && cut.is_none() {
-            if at.horizon.is_none() {
-                return Err(Overtaken::Compaction.into());
-            }
+        let has_hole = (follows_hole || frame.batch.is_sparse()) && cut.is_none();
+        self.has_other_holes |= has_hole && at.horizon.is_none();
+        if has_hole && !self.has_other_holes {
             // The messages that have replaced the missing ones are stored before this offset.
             at.end = at.end.max(high_watermark);
         }

@@ -1,9 +1,11 @@
-//! Reads the shards of a complete checkpoint.
+//! Reads the states of the shards in a complete checkpoint.
 
+use hcube_broker::PartitionId;
 use hcube_broker::slot::SlotStateMachine;
 use hcube_core::archive::ArchiveProblem;
 use hcube_core::ids::ShardId;
 use hcube_core::meta::Meta;
+use hcube_core::topic::{KAFKA_GROUPS, slot_of};
 
 use crate::catalog::ShardCatalog;
 use crate::checkpoint::Checkpoint;
@@ -14,33 +16,23 @@ use crate::tasks::Result;
 /// Slots that are read at a time, and windows of extents in each.
 pub(super) const LANES: usize = 4;
 pub(super) const WINDOWS: usize = 2;
+const NAMED_PARTITIONS_MAX: usize = 10;
 
-fn manifest(bucket: &ArchiveBucket, checkpoint: &Checkpoint, shard: ShardId) -> Result<ObjectPart> {
+pub(super) fn manifest(
+    bucket: &ArchiveBucket,
+    checkpoint: &Checkpoint,
+    shard: ShardId,
+) -> Result<ObjectPart> {
     let missing = || bucket.damaged(&Checkpoint::key(checkpoint.number), &format!("lacks group {shard}"));
     checkpoint.shards.get(&shard).map(|entry| entry.manifest).ok_or_else(missing)
 }
 
-/// The metadata of a checkpoint, with the access rules of the newest one. So revoked tokens stay revoked.
-pub(super) async fn metadata(
-    bucket: &ArchiveBucket,
-    checkpoint: &Checkpoint,
-    newest: &Checkpoint,
-) -> Result<Meta> {
-    let read = async |part| {
-        let catalog = ShardCatalog::load(bucket, ShardId::META, part).await?;
-        catalog.read_state(bucket, ShardId::META, |bytes| Meta::decode(bytes).ok()).await
-    };
-    let own = manifest(bucket, checkpoint, ShardId::META)?;
-    let mut meta = read(own).await?;
-    if let Some(rules) = newest.rules.filter(|rules| *rules != own) {
-        let rules = read(rules).await?;
-        meta.access = rules.access;
-        meta.accounts = rules.accounts;
-    }
-    meta.feature_level = meta.feature_level.max(newest.feature_level);
-    Ok(meta)
+pub(super) async fn metadata(bucket: &ArchiveBucket, manifest: ObjectPart) -> Result<Meta> {
+    let catalog = ShardCatalog::load(bucket, ShardId::META, manifest).await?;
+    catalog.read_state(bucket, ShardId::META, |bytes| Meta::decode(bytes).ok()).await
 }
 
+#[derive(Default)]
 pub(super) struct ArchivedSlot {
     pub state: SlotStateMachine,
     pub catalog: ShardCatalog,
@@ -49,14 +41,8 @@ pub(super) struct ArchivedSlot {
 }
 
 impl ArchivedSlot {
-    /// Reads a slot for the topics of `meta`, and removes all else from the total of the progress.
-    pub async fn read(
-        bucket: &ArchiveBucket,
-        checkpoint: &Checkpoint,
-        shard: ShardId,
-        meta: &Meta,
-    ) -> Result<Self> {
-        let part = manifest(bucket, checkpoint, shard)?;
+    /// Reads a slot for the topics of `meta`.
+    pub async fn read(bucket: &ArchiveBucket, shard: ShardId, part: ObjectPart, meta: &Meta) -> Result<Self> {
         let catalog = ShardCatalog::load(bucket, shard, part).await?;
         let state = catalog.read_state(bucket, shard, |bytes| SlotStateMachine::decode(&bytes).ok()).await?;
         let is_covered = state.partitions().all(|(id, state)| {
@@ -68,28 +54,59 @@ impl ArchivedSlot {
                 bucket.damaged(&part.object.key(shard), "has a manifest that does not match its state")
             );
         }
-        let extents: Vec<_> = catalog
+        let extents = catalog
             .extents()
-            .filter(|(key, _)| !key.is_second && meta.topic_by_id(key.partition.0).is_some())
+            .filter(|(key, _)| {
+                !key.is_second
+                    && state.partition(key.partition).is_some()
+                    && has_partition(meta, key.partition)
+            })
             .collect();
-        let bytes: u64 = extents.iter().map(|(_, extent)| u64::from(extent.part.bytes)).sum();
-        let progress = &mut bucket.io.mailbox().progress;
-        progress.total_bytes = (progress.total_bytes + bytes).saturating_sub(checkpoint.shards[&shard].bytes);
         Ok(Self { state, catalog, extents })
+    }
+
+    /// The total of the progress has counted this many bytes for the slot. Leaves only those of the chosen topics.
+    pub fn correct_total(&self, bucket: &ArchiveBucket, counted_bytes: u64) {
+        let bytes: u64 = self.extents.iter().map(|(_, extent)| u64::from(extent.part.bytes)).sum();
+        let progress = &mut bucket.io.mailbox().progress;
+        progress.total_bytes = (progress.total_bytes + bytes).saturating_sub(counted_bytes);
     }
 }
 
-/// Adds the records that are affected.
-pub(super) fn with_offsets(
-    damage: &ArchiveProblem,
-    meta: &Meta,
-    (key, extent): &IndexedExtent,
-) -> ArchiveProblem {
-    let (topic, partition) = key.partition;
-    let name = &meta.topic_by_id(topic).expect("only chosen topics are read").name;
-    damage.cause.with(format!(
-        "{damage}; it had offsets {} to {} of partition {partition} of topic {name}",
-        extent.first,
-        extent.end - 1
-    ))
+/// Metadata of an earlier checkpoint may have fewer partitions than the slots.
+pub(super) fn has_partition(meta: &Meta, (topic, partition): PartitionId) -> bool {
+    meta.topic_by_id(topic).is_some_and(|topic| partition < topic.partitions)
+}
+
+pub(super) fn partitions_in(meta: &Meta, shard: ShardId) -> impl Iterator<Item = PartitionId> {
+    meta.topics().flat_map(move |topic| {
+        let is_in_slot = move |number: &u16| shard == slot_of(&topic.name, *number, meta.slots).into();
+        (0..topic.partitions).filter(is_in_slot).map(|number| (topic.id, number))
+    })
+}
+
+pub(super) fn partition_name(meta: &Meta, (topic, partition): PartitionId) -> String {
+    format!(
+        "partition {partition} of topic {}",
+        meta.topic_by_id(topic).expect("only chosen topics are read").name
+    )
+}
+
+/// Adds the partitions to the damage of their slot's state.
+pub(super) fn with_partitions(damage: &ArchiveProblem, meta: &Meta, shard: ShardId) -> ArchiveProblem {
+    let mut partitions: Vec<_> = partitions_in(meta, shard).collect();
+    partitions.sort_by_key(|(topic, _)| {
+        meta.topic_by_id(*topic).is_some_and(|topic| topic.name.as_str() == KAFKA_GROUPS)
+    });
+    let mut partitions = partitions.into_iter();
+    let names: Vec<_> =
+        partitions.by_ref().take(NAMED_PARTITIONS_MAX).map(|id| partition_name(meta, id)).collect();
+    let with = match (names.len(), partitions.count()) {
+        (0, _) => "none of these topics".to_owned(),
+        (_, 0) => names.join(", "),
+        (_, more) => format!("{} and {more} more", names.join(", ")),
+    };
+    damage
+        .cause
+        .with(format!("{damage}; it had the state of slot {}, with {with}", shard.slot().expect("a slot")))
 }

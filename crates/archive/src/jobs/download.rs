@@ -15,17 +15,18 @@ use hcube_log::disk::Disk;
 use hcube_log::sorted::{self, Row, SortedWriter};
 use hcube_log::{Base, Op, SortedFileId, SortedFileMeta};
 
-use super::contents::{ArchivedSlot, LANES, WINDOWS, with_offsets};
+use super::contents::{ArchivedSlot, LANES, WINDOWS, has_partition};
+use super::holes::SlotHoles;
+use super::records::{lacking, with_offsets};
 use crate::chain;
+use crate::checkpoint::Checkpoint;
 use crate::manifest::CopyKey;
-use crate::rows::read_extents;
+use crate::rows::{ExtentRows, read_extents};
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
 
 /// A file has the size of this many objects, like those of a replica that catches up.
 const FILE_OBJECTS: usize = 32;
-/// A download begins again after a failure, so it waits about 100 s for the store.
-const RETRIES: u32 = 9;
 
 fn disk_failed(error: io::Error) -> ArchiveProblem {
     ArchiveCause::Disk
@@ -33,14 +34,16 @@ fn disk_failed(error: io::Error) -> ArchiveProblem {
 }
 
 pub(super) async fn download<D: Disk>(
-    mut bucket: ArchiveBucket,
+    bucket: &ArchiveBucket,
     genesis: &Meta,
     source: &RestoreSource,
     node: NodeId,
     disk: &D,
 ) -> Result<Vec<Op>> {
-    let checkpoint = chain::read_point(&bucket, source.checkpoint).await?;
-    bucket.retries = RETRIES;
+    let checkpoint = match Checkpoint::decode(&genesis.archive.checkpoint) {
+        Some(draft) => draft?,
+        None => chain::read_point(bucket, source.checkpoint).await?,
+    };
     for file in sorted::list_orphans(disk, &BTreeSet::new()).map_err(disk_failed)? {
         sorted::remove_sorted(disk, file).map_err(disk_failed)?;
     }
@@ -52,7 +55,12 @@ pub(super) async fn download<D: Disk>(
     let sizes = replicas.iter().filter_map(|(shard, _)| Some(checkpoint.shards.get(shard)?.bytes));
     bucket.io.mailbox().progress.total_bytes = sizes.sum();
     let bases = stream::iter(replicas).map(async |(shard, replica)| {
-        let slot = ArchivedSlot::read(&bucket, &checkpoint, shard, genesis).await?;
+        let mut slot = ArchivedSlot::default();
+        if let Some(entry) = checkpoint.shards.get(&shard) {
+            slot = ArchivedSlot::read(bucket, shard, entry.manifest, genesis).await?;
+            slot.correct_total(bucket, entry.bytes);
+        }
+        let holes = checkpoint.gaps.as_ref().filter(|gaps| gaps.shards.contains(&shard)).map(SlotHoles::new);
         let files = ReplicaFiles {
             disk,
             id: SortedFileId { shard, replica, generation: 0 },
@@ -61,7 +69,7 @@ pub(super) async fn download<D: Disk>(
             closed: Vec::new(),
             chunks: BTreeMap::new(),
         };
-        write_replica(&bucket, genesis, source.first_index, slot, files).await.map(|base| (shard, base))
+        write_replica(bucket, genesis, source.first_index, slot, holes, files).await.map(|base| (shard, base))
     });
     let mut bases: BTreeMap<_, _> = bases.buffer_unordered(LANES).try_collect().await?;
     Ok(founder_ops(genesis, node, |shard| bases.remove(&shard).expect("all replicas are written")))
@@ -72,6 +80,7 @@ async fn write_replica<D: Disk>(
     genesis: &Meta,
     index: u64,
     slot: ArchivedSlot,
+    mut holes: Option<SlotHoles<'_>>,
     mut files: ReplicaFiles<'_, D>,
 ) -> Result<Base> {
     let ArchivedSlot { mut state, catalog, extents } = slot;
@@ -80,20 +89,26 @@ async fn write_replica<D: Disk>(
     while let Some(window) = windows.try_next().await? {
         // The next requests start before the disk blocks.
         bucket.io.next_turn().await;
-        for (entry @ (key, extent), rows) in window {
-            let rows = rows.map_err(|damage| {
-                let damage = with_offsets(&damage, genesis, &entry);
-                damage.cause.with(format!("{damage}; restore another time, or other topics"))
-            })?;
-            if let Some(partition) = state.partition(key.partition) {
-                rows.into_iter().try_for_each(|row| files.append(row, partition)).map_err(disk_failed)?;
+        for ExtentRows { entry: entry @ (key, extent), mut rows, damage } in window {
+            let partition = state.partition(key.partition).expect("only its extents are read");
+            if let Some(holes) = &mut holes {
+                rows = holes.apply(&entry, rows, partition);
             }
+            let lost = lacking(&entry, &rows);
+            if let Some(damage) = damage.filter(|_| holes.is_none() || !lost.is_empty()) {
+                return Err(with_offsets(&damage, genesis, &entry, &lost));
+            }
+            rows.into_iter().try_for_each(|row| files.append(row, partition)).map_err(disk_failed)?;
             bucket.io.mailbox().progress.done_bytes += u64::from(extent.part.bytes);
         }
     }
     files.close().map_err(disk_failed)?;
     let seed = xxhash_rust::xxh3::xxh3_64(format!("{} {shard} {index}", genesis.cluster).as_bytes());
-    state.restore(seed, |topic| genesis.topic_by_id(topic).is_some());
+    state.restore(seed, |id| has_partition(genesis, id));
+    if holes.as_ref().is_some_and(|holes| holes.gaps.rewound.contains(&shard)) {
+        state.lose_newest(index, seed, genesis.topics_version());
+    }
+    holes.into_iter().for_each(|holes| holes.lower_ends(&mut state));
     state.restore_chunks(|id| {
         (files.chunks.remove(&id).unwrap_or_default(), catalog.copies[&CopyKey::first(id)].marks)
     });

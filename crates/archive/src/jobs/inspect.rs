@@ -1,18 +1,25 @@
 //! Lists and verifies restore points.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_core::archive::{ArchiveProblem, ArchiveSummary, RestorePoint};
 use hcube_core::ids::{ClusterId, ShardId};
-use hcube_core::meta::{Meta, Topic};
-use hcube_core::record::Batch;
-use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_core::meta::Meta;
+use hcube_core::topic::Name;
 
-use super::contents::{ArchivedSlot, LANES, WINDOWS, metadata, with_offsets};
-use crate::chain::{self, ChainHead};
+use super::contents::{ArchivedSlot, LANES, manifest, metadata, with_partitions};
+use super::records::{RecordsCheck, check_records, is_counted};
+use crate::chain;
 use crate::checkpoint::Checkpoint;
-use crate::rows::read_extents;
+use crate::head::{ChainHead, is_abandoned};
+use crate::manifest::{ObjectId, ObjectPart};
+use crate::notes::ChainNote;
 use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
+
+/// A later run reports further damaged objects.
+const NOTES_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveListing {
@@ -46,14 +53,16 @@ pub struct Verification {
     /// Includes those of open transactions, and those that a compaction will remove again.
     pub messages: u64,
     pub bytes: u64,
-    /// With any, a restore of all topics fails.
     pub damaged: Vec<ArchiveProblem>,
+    /// Whether the hypercube was asked to replace the damaged objects. `None` if it knows of them, or has nothing to replace.
+    pub repair: Option<Result<(), ArchiveProblem>>,
 }
 
 pub(super) async fn list(bucket: &ArchiveBucket, limit: usize) -> Result<ArchiveListing> {
     let head = ChainHead::existing(bucket, u64::MAX).await?;
     let mut points = Vec::new();
     let mut damaged = Vec::new();
+    let mut successor = None;
     let mut reads = stream::iter(head.numbers.iter().rev())
         .map(async |number| (*number, chain::read(bucket, *number).await))
         .buffered(IN_FLIGHT);
@@ -61,13 +70,16 @@ pub(super) async fn list(bucket: &ArchiveBucket, limit: usize) -> Result<Archive
         && let Some((number, read)) = reads.next().await
     {
         match split_damage(read)? {
-            Ok(found) if found.is_complete() => points.push(ListedPoint {
-                point: found.point(),
-                cluster: found.cluster,
-                bytes: found.summary().bytes,
-                restored_from: found.takeover().map(|takeover| takeover.restored),
-            }),
-            Ok(_) => {}
+            Ok(found) => {
+                let is_listed = found.is_complete() && !is_abandoned(&found, successor.as_ref());
+                points.extend(is_listed.then(|| ListedPoint {
+                    point: found.point(),
+                    cluster: found.cluster,
+                    bytes: found.summary().bytes,
+                    restored_from: found.takeover().map(|takeover| takeover.restored),
+                }));
+                successor = Some(found);
+            }
             Err(damage) => damaged.push((number, damage)),
         }
     }
@@ -90,65 +102,83 @@ pub(super) async fn list(bucket: &ArchiveBucket, limit: usize) -> Result<Archive
 
 pub(super) async fn verify(bucket: &ArchiveBucket, at_ms: Option<u64>) -> Result<Verification> {
     let head = ChainHead::existing(bucket, u64::MAX).await?;
-    let checkpoint = head.choose(bucket, at_ms).await?;
-    let meta = metadata(bucket, &checkpoint, &head.newest).await?;
+    let (checkpoint, later) = head.choose(bucket, at_ms).await?;
     let bytes = checkpoint.summary().bytes;
-    bucket.io.mailbox().progress.total_bytes = bytes - checkpoint.shards[&ShardId::META].bytes;
-    let slots =
-        stream::iter(meta.shards().skip(1)).map(|(shard, _)| verify_slot(bucket, &checkpoint, shard, &meta));
-    let slots: Vec<_> = slots.buffer_unordered(LANES).try_collect().await?;
-    let messages = slots.iter().map(|(messages, _)| messages).sum();
-    let mut damaged: Vec<_> = slots.into_iter().flat_map(|(_, damaged)| damaged).collect();
-    damaged.sort_by(|one, other| one.detail.cmp(&other.detail));
-    Ok(Verification {
+    let mut found = Verification {
         point: checkpoint.point(),
-        topics: meta.topics().filter(|topic| is_counted(topic)).map(|topic| topic.name.clone()).collect(),
-        partitions: meta
-            .topics()
-            .filter(|topic| is_counted(topic))
-            .map(|topic| u64::from(topic.partitions))
-            .sum(),
-        messages,
+        topics: Vec::new(),
+        partitions: 0,
+        messages: 0,
         bytes,
-        damaged,
-    })
+        damaged: Vec::from_iter(later),
+        repair: None,
+    };
+    let mut damage = Vec::new();
+    let own = manifest(bucket, &checkpoint, ShardId::META)?;
+    let meta = read_metadata(bucket, own, "the list of topics", &mut damage).await?;
+    if let Some(rules) = head.newest.rules.filter(|rules| *rules != own) {
+        read_metadata(bucket, rules, "the newest access rules", &mut damage).await?;
+    }
+    if let Some(meta) = meta {
+        for topic in meta.topics().filter(|topic| is_counted(topic)) {
+            found.topics.push(topic.name.clone());
+            found.partitions += u64::from(topic.partitions);
+        }
+        bucket.io.mailbox().progress.total_bytes = bytes - checkpoint.shards[&ShardId::META].bytes;
+        let slots = stream::iter(meta.shards().skip(1));
+        let mut checks =
+            slots.map(|(shard, _)| verify_slot(bucket, &checkpoint, shard, &meta)).buffer_unordered(LANES);
+        while let Some((shard, check)) = checks.try_next().await? {
+            found.messages += check.messages;
+            damage.extend(check.damage.into_iter().map(|(object, problem)| (shard, object, problem)));
+        }
+    }
+    if let Some((_, _, first)) = damage.first() {
+        let explained = ChainHead::or_expired(bucket, checkpoint.number, first.clone()).await;
+        if explained != *first {
+            return Err(explained);
+        }
+        if head.newest.oldest_intact().is_some_and(|oldest| oldest.number <= checkpoint.number) {
+            let notes: BTreeSet<_> =
+                damage.iter().map(|(shard, object, _)| ChainNote::Damaged(*shard, *object)).collect();
+            let writes = stream::iter(notes).take(NOTES_MAX).map(|note| note.write(bucket));
+            found.repair = Some(writes.buffer_unordered(IN_FLIGHT).try_collect().await);
+        }
+    }
+    found.damaged.extend(damage.into_iter().map(|(_, _, problem)| problem));
+    found.damaged.sort_by(|one, other| one.detail.cmp(&other.detail));
+    Ok(found)
 }
 
-/// The log of Kafka's groups is verified, but users know it as no topic.
-fn is_counted(topic: &Topic) -> bool {
-    topic.name.as_str() != KAFKA_GROUPS
+async fn read_metadata(
+    bucket: &ArchiveBucket,
+    part: ObjectPart,
+    what: &str,
+    damage: &mut Vec<(ShardId, ObjectId, ArchiveProblem)>,
+) -> Result<Option<Meta>> {
+    let read = split_damage(metadata(bucket, part).await)?;
+    let note = |problem: &ArchiveProblem| {
+        damage.push((ShardId::META, part.object, problem.cause.with(format!("{problem}; it had {what}"))))
+    };
+    Ok(read.inspect_err(note).ok())
 }
 
-/// Returns the number of messages, and all damage.
 async fn verify_slot(
     bucket: &ArchiveBucket,
     checkpoint: &Checkpoint,
     shard: ShardId,
     meta: &Meta,
-) -> Result<(u64, Vec<ArchiveProblem>)> {
-    let slot = match split_damage(ArchivedSlot::read(bucket, checkpoint, shard, meta).await)? {
-        Ok(slot) => slot,
-        Err(damage) => return Ok((0, vec![damage])),
-    };
-    let mut messages = 0;
-    let mut damaged = Vec::new();
-    let mut windows = read_extents(bucket, shard, &slot.extents, WINDOWS);
-    while let Some(window) = windows.try_next().await? {
-        for (entry @ (key, extent), rows) in window {
-            let counts = meta.topic_by_id(key.partition.0).is_some_and(|topic| is_counted(topic));
-            let invalid = |_| bucket.damaged(&extent.part.object.key(shard), "has an invalid batch");
-            let counted = rows.and_then(|rows| {
-                rows.into_iter().try_for_each(|row| {
-                    let deltas = Batch::parse(row.batch).map_err(invalid)?.deltas();
-                    messages += deltas
-                        .filter(|delta| counts && row.base_offset + u64::from(*delta) >= extent.first)
-                        .count() as u64;
-                    Ok(())
-                })
-            });
-            damaged.extend(counted.err().map(|damage| with_offsets(&damage, meta, &entry)));
-            bucket.io.mailbox().progress.done_bytes += u64::from(extent.part.bytes);
+) -> Result<(ShardId, RecordsCheck)> {
+    let part = manifest(bucket, checkpoint, shard)?;
+    let check = match split_damage(ArchivedSlot::read(bucket, shard, part, meta).await)? {
+        Ok(slot) => {
+            slot.correct_total(bucket, checkpoint.shards[&shard].bytes);
+            check_records(bucket, shard, &slot, meta).await?
         }
-    }
-    Ok((messages, damaged))
+        Err(damage) => RecordsCheck {
+            damage: vec![(part.object, with_partitions(&damage, meta, shard))],
+            ..RecordsCheck::default()
+        },
+    };
+    Ok((shard, check))
 }

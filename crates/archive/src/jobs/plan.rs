@@ -1,26 +1,26 @@
-//! The first step of a restore: choosing the checkpoint, the takeover, and the new metadata.
+//! The first step of a restore: choosing the checkpoint, and the new metadata.
+//!
+//! The metadata gets the *draft* of a checkpoint, with the manifests to download. It is the same for all founders.
 
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use hcube_core::archive::{
-    ArchiveCause, ArchiveLocation, ArchiveProblem, ArchiveSettings, ArchiveState, RestorePoint, RestoreSource,
+    ArchiveCause, ArchiveLocation, ArchiveSettings, ArchiveState, RestorePoint, RestoreSource,
 };
+use hcube_core::feature;
 use hcube_core::ids::ClusterId;
 use hcube_core::meta::{Founder, GenesisError, Meta, genesis};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 
-use super::contents::{ArchivedSlot, LANES, metadata};
-use crate::chain::{self, ChainHead};
+use super::selection::{RestoreSelector, SelectedShards};
+use super::takeover;
 use crate::checkpoint::{Checkpoint, Takeover};
+use crate::head::ChainHead;
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
 
 /// The old hypercube has not used so many terms and indexes since its last checkpoint. Leases and transactions are named by them.
 const INDEX_GAP: u64 = 1 << 32;
-/// A hypercube that writes no checkpoint for this many intervals counts as gone.
-const SILENT_INTERVALS: u64 = 3;
-const WATCH_MS: u64 = 1_000;
 /// How far the clock that has chosen the time of a restore may be ahead.
 const SKEW_MS: u64 = 60_000;
 
@@ -31,8 +31,12 @@ pub struct RestoreOrder {
     /// Takes the last restore point at or before this time, in milliseconds since 1970.
     pub at_ms: Option<u64>,
     pub mode: RestoreMode,
-    /// Repeats the plan with this [`RestorePlan::pin`], and writes nothing.
+    /// Repeats the plan with this [`RestorePlan::pin`].
     pub pinned: Option<u64>,
+    /// Whether a takeover believes at once that the old hypercube is gone.
+    pub skips_wait: bool,
+    /// Whether it continues without what is damaged. The plan then reads all records.
+    pub accepts_loss: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,9 +63,11 @@ pub struct RestorePlan {
     pub pin: u64,
     /// Size of the restore point with all topics.
     pub bytes: u64,
+    /// The damage that the restore goes around, and what that costs.
+    pub warnings: Vec<String>,
     cluster: ClusterId,
+    /// With only the chosen topics.
     archived: Meta,
-    topics: Vec<Name>,
     state: ArchiveState,
 }
 
@@ -72,9 +78,7 @@ impl RestorePlan {
     /// If the founders or the replication factor are invalid.
     pub fn genesis(&self, founders: Vec<Founder>, replication: u8) -> Result<Meta, GenesisError> {
         let mut meta = genesis(self.cluster, founders, self.slots, replication)?;
-        meta.restore(&self.archived, |topic| {
-            self.topics.is_empty() || self.topics.contains(&topic.name) || topic.name.as_str() == KAFKA_GROUPS
-        });
+        meta.restore(&self.archived);
         meta.archive = Arc::new(self.state.clone());
         Ok(meta)
     }
@@ -86,138 +90,107 @@ pub(super) async fn plan(bucket: &ArchiveBucket, order: &RestoreOrder) -> Result
             .with("the time to restore is in the future; check its time zone, or leave it out"));
     }
     let head = ChainHead::existing(bucket, order.pinned.unwrap_or(u64::MAX)).await?;
-    if let Some(pin) = order.pinned.filter(|pin| *pin != head.newest.number) {
-        return Err(head.damage.unwrap_or_else(|| bucket.damaged(&Checkpoint::key(pin), "is missing")));
+    if let Some(pin) = order.pinned.filter(|pin| pin + 1 != head.next_number()) {
+        return Err(bucket.damaged(&Checkpoint::key(pin), "is missing"));
     }
-    let location = order.mode.location().clone();
-    let mut state = ArchiveState::default();
-    let (chosen, newest, source, topics) = match &order.mode {
-        RestoreMode::ReadOnly { topics, .. } => {
-            let chosen = head.choose(bucket, order.at_ms).await?;
-            let first_index = head.newest.index_max + INDEX_GAP;
-            let source =
-                RestoreSource { location, point: chosen.point(), checkpoint: chosen.point(), first_index };
-            (chosen, head.newest, source, topics.clone())
+    let mut selected = SelectedShards::default();
+    let (chosen, later) = head.choose(bucket, order.at_ms).await?;
+    if let Some(damage) = later {
+        if !order.accepts_loss {
+            return Err(damage
+                .cause
+                .with(format!("{damage}; choose a time from `hcube archive list {}`", bucket.url())));
         }
-        RestoreMode::Takeover(settings) => {
-            settings.check()?;
-            let (first, takeover) = take_over(bucket, order, settings, head).await?;
-            state.settings = Some(settings.clone());
-            state.checkpoint = first.encode();
-            state.number = first.number;
-            state.summary = first.summary();
-            state.is_floor_paused = first.is_floor_paused;
-            let source = RestoreSource {
-                location,
-                point: takeover.restored,
-                checkpoint: first.point(),
-                first_index: first.index_max,
-            };
-            (first.clone(), first, source, Vec::new())
-        }
+        selected.warnings.push(format!("{damage}, so checkpoint {} is restored", chosen.number));
+    }
+    if let (RestoreMode::Takeover(settings), None) = (&order.mode, order.pinned) {
+        settings.check()?;
+        takeover::check_time(&head, order.at_ms)?;
+        bucket.probe(async |_| Ok(())).await?;
+    }
+    let selector = RestoreSelector { bucket, head: &head, chosen: &chosen, accepts_loss: order.accepts_loss };
+    let archived = match select(&selector, &order.mode, &mut selected).await {
+        Ok(archived) => archived,
+        Err(problem) => return Err(ChainHead::or_expired(bucket, chosen.number, problem).await),
     };
-    let archived = metadata(bucket, &chosen, &newest).await?;
-    if let Some(name) = topics.iter().find(|name| archived.topic(name).is_none()) {
-        return Err(ArchiveCause::Invalid.with(format!(
-            "the restore point has no topic {name}; check its name, or choose a time at which it existed"
-        )));
+    if matches!(order.mode, RestoreMode::Takeover(_))
+        && order.pinned.is_none()
+        && !order.skips_wait
+        && !head.is_closed
+    {
+        takeover::watch(bucket, &head).await?;
     }
-    let point = source.point;
-    state.source = Some(source);
-    state.is_retention_paused = order.at_ms.is_some() || chosen.is_retention_paused;
-    let bytes = chosen.summary().bytes;
     Ok(RestorePlan {
         slots: archived.slots,
-        point,
-        pin: newest.number,
-        bytes,
+        point: chosen.point(),
+        pin: head.next_number() - 1,
+        bytes: chosen.summary().bytes,
+        warnings: std::mem::take(&mut selected.warnings),
         cluster: order.cluster,
         archived,
-        topics,
-        state,
+        state: first_state(order, &head, &chosen, selected),
     })
 }
 
-fn still_written(bucket: &ArchiveBucket) -> ArchiveProblem {
-    ArchiveCause::StillWritten
-        .with(format!("another hypercube still writes to {}; stop it, or restore read-only", bucket.url()))
-}
-
-/// Appends the first checkpoint of the new hypercube, or finds that of an earlier attempt.
-async fn take_over(
-    bucket: &ArchiveBucket,
-    order: &RestoreOrder,
-    settings: &ArchiveSettings,
-    head: ChainHead,
-) -> Result<(Checkpoint, Takeover)> {
-    let RestoreOrder { cluster, at_ms, .. } = *order;
-    let newest = &head.newest;
-    if let Some(own) = newest
-        .takeover()
-        .filter(|own| newest.cluster == cluster && own.at_ms == at_ms && head.damage.is_none())
+/// Returns the metadata with the chosen topics.
+async fn select(
+    selector: &RestoreSelector<'_>,
+    mode: &RestoreMode,
+    selected: &mut SelectedShards,
+) -> Result<Meta> {
+    let mut meta = selector.metadata(selected).await?;
+    if let RestoreMode::ReadOnly { topics, .. } = mode
+        && !topics.is_empty()
     {
-        return Ok((head.newest, own));
+        if let Some(name) = topics.iter().find(|name| meta.topic(name).is_none()) {
+            return Err(ArchiveCause::Invalid.with(format!(
+                "the restore point has no topic {name}; check its name, or choose a time at which it existed"
+            )));
+        }
+        meta = meta.with_topics(|topic| topics.contains(&topic.name) || topic.name.as_str() == KAFKA_GROUPS);
     }
-    if order.pinned.is_some() {
-        return Err(ArchiveCause::Invalid.with(format!(
-            "checkpoint {} is not the takeover of this restore; restore again",
-            newest.number
-        )));
+    selector.slots(&meta, selected).await?;
+    if !selected.gaps.rewound.is_empty() {
+        if selector.bucket.io.config.feature_level < feature::LOSSES {
+            return Err(ArchiveCause::Invalid.with(format!(
+                "a restore without the state of a slot needs feature level {}",
+                feature::LOSSES
+            )));
+        }
+        meta.feature_level = meta.feature_level.max(feature::LOSSES);
     }
-    // The takeovers at the end of the chain have never run, so a repetition discards nothing.
-    let failed = newest
-        .takeovers
-        .iter()
-        .rev()
-        .zip(0..)
-        .take_while(|(one, back)| one.checkpoint.number + back == newest.number)
-        .count();
-    if at_ms.is_some() && newest.takeovers.iter().rev().skip(failed).any(|earlier| earlier.at_ms == at_ms) {
-        return Err(ArchiveCause::Invalid.with(
-            "an earlier restore has used this time, and all that was written since would be discarded; leave the time out, or change it",
-        ));
-    }
-    let chosen = head.choose(bucket, at_ms).await?;
-    watch(bucket, &head).await?;
-    // A restore that cannot even begin must not become the newest restore point.
-    let meta = metadata(bucket, &chosen, newest).await?;
-    let slots = stream::iter(meta.shards().skip(1))
-        .map(|(shard, _)| ArchivedSlot::read(bucket, &chosen, shard, &meta).map_ok(drop));
-    slots.buffer_unordered(LANES).try_collect::<()>().await?;
-    bucket.probe(async |_| Ok(())).await?;
-
-    let time_ms = bucket.io.now().wall_ms;
-    let mut first =
-        newest.followed_by(RestorePoint { number: head.next_number(), id: bucket.io.random(), time_ms });
-    let takeover = Takeover { checkpoint: first.point(), restored: chosen.point(), at_ms };
-    first.cluster = cluster;
-    first.interval_ms = settings.interval_ms;
-    first.schedule_ms = (settings.interval_ms, settings.window_ms);
-    first.index_max += INDEX_GAP;
-    first.is_retention_paused = at_ms.is_some() || chosen.is_retention_paused;
-    first.is_floor_paused |= first.is_retention_paused;
-    first.shards.clone_from(&chosen.shards);
-    first.takeovers.push(takeover);
-    first.complete();
-    match chain::append(bucket, first.number, &first.encode()).await {
-        Err(problem) if problem.cause == ArchiveCause::Fenced => Err(still_written(bucket)),
-        result => result.map(|()| (first, takeover)),
-    }
+    selected.open_ends.iter().for_each(|topic| meta.allow_holes(*topic));
+    Ok(meta)
 }
 
-/// Fails if checkpoints still appear. The clocks may differ, so the wait only shrinks once the newest checkpoint is overdue.
-async fn watch(bucket: &ArchiveBucket, head: &ChainHead) -> Result<()> {
-    let io = &bucket.io;
-    let silent_ms = SILENT_INTERVALS * head.newest.interval_ms;
-    let wait_ms = (head.newest.time_ms + 2 * silent_ms).saturating_sub(io.now().wall_ms).min(silent_ms);
-    let until_ms = io.now().mono_ms + wait_ms;
-    io.mailbox().progress.waits_until_ms = Some(until_ms);
-    while io.now().mono_ms < until_ms {
-        io.sleep(WATCH_MS.min(until_ms - io.now().mono_ms)).await;
-        if !chain::numbers(bucket, head.next_number()).await?.is_empty() {
-            return Err(still_written(bucket));
-        }
+fn first_state(
+    order: &RestoreOrder,
+    head: &ChainHead,
+    chosen: &Checkpoint,
+    selected: SelectedShards,
+) -> ArchiveState {
+    let mut draft = head.newest.followed_by(RestorePoint { number: head.next_number(), id: 0, time_ms: 0 });
+    draft.cluster = order.cluster;
+    draft.index_max += INDEX_GAP;
+    draft.is_retention_paused = order.at_ms.is_some() || chosen.is_retention_paused;
+    draft.is_floor_paused |= draft.is_retention_paused;
+    draft.shards = selected.entries;
+    draft.rules = selected.rules;
+    draft.gaps = Some(selected.gaps).filter(|gaps| !gaps.shards.is_empty());
+    let point = chosen.point();
+    let location = order.mode.location().clone();
+    let mut state = ArchiveState {
+        source: Some(RestoreSource { location, point, checkpoint: point, first_index: draft.index_max }),
+        is_retention_paused: draft.is_retention_paused,
+        ..ArchiveState::default()
+    };
+    if let RestoreMode::Takeover(settings) = &order.mode {
+        draft.interval_ms = settings.interval_ms;
+        draft.schedule_ms = (settings.interval_ms, settings.window_ms);
+        draft.takeovers.push(Takeover { checkpoint: draft.point(), restored: point, at_ms: order.at_ms });
+        state.settings = Some(settings.clone());
+        state.number = draft.number;
+        state.is_floor_paused = draft.is_floor_paused;
     }
-    io.mailbox().progress.waits_until_ms = None;
-    Ok(())
+    ArchiveState { checkpoint: draft.encode(), ..state }
 }

@@ -2,17 +2,20 @@
 
 use futures_util::future::try_join_all;
 use hcube_broker::archive::{ArchiveCommand, ArchiveOutcome};
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, RestorePoint};
+use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveState, RestorePoint};
 
 use super::change::change;
-use crate::chain::{self, ChainHead};
+use crate::chain;
 use crate::checkpoint::Checkpoint;
+use crate::head::ChainHead;
+use crate::notes::ChainNote;
 use crate::store::{ArchiveBucket, split_damage};
 use crate::tasks::{Result, TaskIo};
 use crate::work::{WorkOrder, WorkReport, send};
 
 const TIMEOUT_MS: u64 = 20_000;
 const PROBE_MS: u64 = 5_000;
+const CLOSE_MS: u64 = 3_000;
 
 pub(crate) async fn execute(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
     let late = || {
@@ -27,7 +30,10 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
     match command {
         ArchiveCommand::Enable(settings) if state.settings.as_ref() == Some(&settings) => {}
         ArchiveCommand::Enable(settings) => enable(io, *settings).await?,
-        ArchiveCommand::Disable => change(io, ArchiveChange::Disable).await?,
+        ArchiveCommand::Disable => {
+            change(io, ArchiveChange::Disable).await?;
+            close(io, &state).await;
+        }
         ArchiveCommand::Checkpoint if state.settings.is_none() => {
             return Err(
                 ArchiveCause::Disabled.with("the hypercube has no archive; run `hcube archive enable URL`")
@@ -41,14 +47,22 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
         }
         ArchiveCommand::Resume => {
             if let Some(settings) = state.settings.clone().filter(|_| state.is_fenced()) {
-                let head =
-                    ChainHead::own(&ArchiveBucket::new(io, &settings.location), io.meta().cluster).await?;
+                let head = ChainHead::own(&ArchiveBucket::new(io, &settings.location), &io.meta()).await?;
                 change(io, beginning(io, state.version, settings, head.as_ref())).await?;
             }
             change(io, ArchiveChange::Resume).await?;
         }
     }
     Ok(io.meta().archive.number)
+}
+
+/// Notes for a later takeover that no checkpoint follows. Without the note it only waits, so a store that is down prevents nothing.
+async fn close(io: &TaskIo, state: &ArchiveState) {
+    if let Some(settings) = state.settings.as_ref().filter(|_| !state.is_fenced() && state.summary.number > 0)
+    {
+        let note = ChainNote::Closed(state.number);
+        let _optional = io.timeout(CLOSE_MS, note.write(&ArchiveBucket::new(io, &settings.location))).await;
+    }
 }
 
 async fn enable(io: &TaskIo, settings: ArchiveSettings) -> Result<()> {
@@ -58,7 +72,7 @@ async fn enable(io: &TaskIo, settings: ArchiveSettings) -> Result<()> {
     let mut head = None;
     let mut is_same = before.settings.as_ref().is_some_and(|before| before.location == settings.location);
     if !is_same {
-        head = ChainHead::own(&bucket, io.meta().cluster).await?;
+        head = ChainHead::own(&bucket, &io.meta()).await?;
         bucket.probe(async |key| probe_peers(&bucket, key).await).await?;
         // Another endpoint or spelling of the URL may lead to the chain that the rounds are extending.
         let is_current = head.as_ref().is_some_and(|head| head.newest.number >= before.summary.number);

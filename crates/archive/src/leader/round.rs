@@ -7,10 +7,11 @@ use hcube_core::archive::{ArchiveCause, ArchiveProblem, ArchiveSettings, Archive
 use hcube_core::ids::{NodeId, ShardId};
 
 use super::barrier::{BarrierResult, barrier};
-use super::change::report_damage;
+use super::findings::StoreFindings;
+use super::presence::check_next;
 use crate::chain;
 use crate::checkpoint::Checkpoint;
-use crate::manifest::ObjectPart;
+use crate::manifest::{ObjectPart, ShardObjects};
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
 use crate::work::{POLL_MS, UploadOrder, UploadedShard, WorkOrder, WorkReport, send};
@@ -19,8 +20,7 @@ use crate::work::{POLL_MS, UploadOrder, UploadedShard, WorkOrder, WorkReport, se
 const FLOOR_MS_MAX: u64 = 86_400_000;
 /// With more bytes of states in a second, the interval grows.
 const STATE_BYTES_RATE: u64 = 1 << 20;
-/// How much longer than its interval the upload of a peer may take.
-const OVERTIME_MS: u64 = 600_000;
+
 /// See [`UploadOrder::spread_ms`]. It adds to the age of each restore point.
 const SPREAD_MS_MAX: u64 = 10_000;
 
@@ -30,7 +30,14 @@ pub(super) struct CheckpointRound<'r> {
     bucket: &'r ArchiveBucket,
     state: &'r ArchiveState,
     settings: &'r ArchiveSettings,
+    findings: &'r StoreFindings,
     pub next: Checkpoint,
+    /// The damaged objects that it no longer refers to.
+    pub replaced: ShardObjects,
+}
+
+fn repairing() -> ArchiveProblem {
+    ArchiveCause::Behind.with("damaged objects are being replaced")
 }
 
 fn without_leader(shard: ShardId) -> ArchiveProblem {
@@ -43,6 +50,7 @@ impl<'r> CheckpointRound<'r> {
         bucket: &'r ArchiveBucket,
         state: &'r ArchiveState,
         settings: &'r ArchiveSettings,
+        findings: &'r StoreFindings,
         elapsed_ms: u64,
     ) -> Result<Self> {
         let point = RestorePoint { number: state.number + 1, id: bucket.io.random(), time_ms: 0 };
@@ -52,7 +60,8 @@ impl<'r> CheckpointRound<'r> {
         next.is_floor_paused = state.is_floor_paused;
         next.is_retention_paused = state.is_retention_paused;
         next.shards.retain(|shard, _| !state.reset.contains(shard));
-        Ok(Self { bucket, state, settings, next })
+        next.scrubbed = findings.scrubbed.get().or(next.scrubbed);
+        Ok(Self { bucket, state, settings, findings, next, replaced: findings.objects() })
     }
 
     /// Moves the floor to the newest complete checkpoint that is older than the window, if that is due.
@@ -68,8 +77,10 @@ impl<'r> CheckpointRound<'r> {
         {
             let numbers = chain::numbers(self.bucket, floor.number + 1).await?;
             let old = chain::search(self.bucket, &numbers, |found| found.running_ms <= old_ms).await?;
+            // An abandoned takeover can be later than the newest restore point.
+            let later = floor.number + 1..=next.newest.map_or(0, |newest| newest.number);
             next.floor =
-                old.and_then(|old| old.newest).filter(|new| new.number > floor.number).or(next.floor);
+                old.and_then(|old| old.newest).filter(|new| later.contains(&new.number)).or(next.floor);
         }
         Ok(())
     }
@@ -91,18 +102,36 @@ impl<'r> CheckpointRound<'r> {
         let uploads =
             join_all(orders.into_iter().map(|(node, shards)| self.upload(node, shards, spread_ms))).await;
         let reports: Reports = uploads.into_iter().flatten().collect();
-        let failures = reports.iter().filter_map(|(shard, report)| Some((*shard, report.as_ref().err()?)));
-        let damaged: BTreeMap<_, _> =
-            failures.filter(|(_, problem)| problem.cause == ArchiveCause::Damaged).collect();
-        if let Some(damage) = damaged.values().next() {
-            report_damage(io, self.state.version, damaged.keys().copied().collect(), damage).await?;
-            return Err((*damage).clone());
+        for (&shard, report) in &reports {
+            match report {
+                Err(damage) if damage.cause == ArchiveCause::Damaged => {
+                    self.findings.add_unreadable(shard, damage.clone())
+                }
+                // That upload replaces the object by itself.
+                Ok(UploadedShard { gap: Some(damage), .. }) if damage.cause == ArchiveCause::Damaged => {
+                    self.findings.add(shard, None, damage.clone())
+                }
+                _ => {}
+            }
         }
+        self.replaced
+            .retain(|shard, _| matches!(reports.get(shard), Some(Ok(UploadedShard { gap: None, .. }))));
         let has_progress = reports.values().flatten().any(|report| report.state_bytes > 0);
-        match self.assemble(&cut, reports) {
-            Some(gap) if !has_progress => Err(gap),
-            gap => Ok(gap),
+        let mut gap = self.assemble(&cut, reports);
+        let is_awaited = self.next.newest.is_none_or(|newest| newest.number < self.state.requested);
+        if gap.is_none() && is_awaited && self.next.number >= self.state.requested && self.state.requested > 0
+        {
+            gap = check_next(self.bucket, &self.next, self.findings).await.err();
         }
+        if self.findings.is_unreported() {
+            gap = Some(repairing());
+        }
+        match gap {
+            None => self.next.complete(),
+            Some(gap) if !has_progress => return Err(gap),
+            Some(_) => {}
+        }
+        Ok(gap)
     }
 
     async fn upload(
@@ -113,22 +142,23 @@ impl<'r> CheckpointRound<'r> {
     ) -> Reports {
         let io = &self.bucket.io;
         let Checkpoint { id: round, number, running_ms, .. } = self.next;
-        let order = WorkOrder::Upload(UploadOrder {
+        let order = UploadOrder {
             round,
             settings: self.settings.clone(),
             number,
             running_ms,
             spread_ms,
             shards: shards.clone(),
-        });
+        };
+        let mut damaged = self.replaced.clone();
+        damaged.retain(|shard, _| shards.contains_key(shard));
+        let order =
+            if damaged.is_empty() { WorkOrder::Upload(order) } else { WorkOrder::Replace(order, damaged) };
         let on_node = |problem: ArchiveProblem| problem.cause.with(format!("node {node}: {problem}"));
-        let deadline_ms = io.now().mono_ms + self.settings.interval_ms + OVERTIME_MS;
+        // It ends, because each of its transfers either advances or times out.
         let problem = loop {
             match send(io, node, &order, 4 * POLL_MS).await {
-                Some(WorkReport::Running) if io.now().mono_ms < deadline_ms => {}
-                Some(WorkReport::Running) => {
-                    break ArchiveCause::Unavailable.with("the upload does not end; check the store");
-                }
+                Some(WorkReport::Running) => {}
                 Some(WorkReport::Failed(problem)) => break problem,
                 Some(WorkReport::Uploaded(reports)) => {
                     return reports
@@ -176,9 +206,7 @@ impl<'r> CheckpointRound<'r> {
         next.time_ms = barrier.time_ms;
         next.feature_level = meta.feature_level;
         next.interval_ms = self.settings.interval_ms.max(1_000 * state_bytes / STATE_BYTES_RATE);
-        if gaps.is_empty() {
-            next.complete();
-        }
+
         // A failure of the store explains the others.
         gaps.into_iter()
             .min_by_key(|gap| (gap.cause == ArchiveCause::Behind, gap.cause == ArchiveCause::Incomplete))

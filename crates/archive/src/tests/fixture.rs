@@ -15,7 +15,8 @@ use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_log::sorted::Row;
 
 use crate::catalog::ShardCatalog;
-use crate::chain::{self, ChainHead};
+use crate::chain;
+use crate::head::ChainHead;
 use crate::leader::sweep::sweep;
 use crate::manifest::CopyKey;
 use crate::rows::parse_row;
@@ -155,7 +156,10 @@ impl TestArchive {
         let slot = self.slot.clone();
         let mut catalog = std::mem::take(&mut self.catalog);
         let job = jobs::job(self.config, &location(), time_ms, async move |bucket| {
-            let last = ChainHead::find(&bucket, u64::MAX).await?.map(|head| head.newest).unwrap_or_default();
+            let last = ChainHead::find(&bucket, u64::MAX)
+                .await?
+                .map(|head| head.takeover.unwrap_or(head.newest))
+                .unwrap_or_default();
             let number = last.number + 1;
             let mut next = last.followed_by(RestorePoint { number, id: number, time_ms });
             let mut writer = ObjectWriter::new(&bucket, SLOT, number, time_ms);

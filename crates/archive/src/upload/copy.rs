@@ -1,10 +1,12 @@
 //! Which records of the archive's copy of a partition still fit a later state.
 
+use std::collections::BTreeSet;
+
 use hcube_broker::slot::{CompactionMarks, PartitionState};
 use hcube_core::failpoints::{self, Failpoint};
 
 use crate::config::Config;
-use crate::manifest::PartitionCopy;
+use crate::manifest::{ObjectId, PartitionCopy, RowExtent};
 
 /// Empties a copy.
 pub(crate) fn restart(copy: &mut PartitionCopy, start: u64) {
@@ -25,6 +27,18 @@ pub(crate) fn cut(copy: &mut PartitionCopy, start: u64, end: u64) {
         extent.end = extent.end.min(end);
         extent.first < extent.end
     });
+}
+
+pub(super) fn first_damaged(copy: &PartitionCopy, damaged: &BTreeSet<ObjectId>) -> Option<RowExtent> {
+    let extents = if damaged.is_empty() { &[] } else { &copy.extents[..] };
+    extents.iter().find(|extent| damaged.contains(&extent.part.object)).copied()
+}
+
+/// Ends a copy before its first damaged extent.
+pub(super) fn cut_before(copy: &mut PartitionCopy, damaged: &BTreeSet<ObjectId>) {
+    if let Some(extent) = first_damaged(copy, damaged) {
+        cut(copy, copy.start, extent.first);
+    }
 }
 
 /// Removes the deleted records, and all from the first transaction on that may have been aborted since the last capture.

@@ -3,22 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::TryStreamExt as _;
+use hcube_core::archive::ArchiveProblem;
 
 use crate::catalog::ShardCatalog;
 use crate::manifest::{CopyKey, IndexedExtent, ObjectId, RowExtent};
-use crate::rows::read_extents;
+use crate::rows::{ExtentRows, read_extents};
 use crate::tasks::Result;
 use crate::writer::ObjectWriter;
 
 /// Small extents are joined if there are this many neighbours.
 const FAN_IN: usize = 8;
 
-/// Repacks until a time and writes a new index, if that is due.
+/// Repacks until a time and writes a new index, if that is due. Returns the damaged objects, whose extents stay.
 pub(crate) async fn repack(
     catalog: &mut ShardCatalog,
     writer: &mut ObjectWriter,
     until_ms: u64,
-) -> Result<()> {
+) -> Result<BTreeMap<ObjectId, ArchiveProblem>> {
+    let mut damaged = BTreeMap::new();
     let bucket = writer.bucket.clone();
     let config = bucket.io.config;
     let (removed, added) = catalog.changes();
@@ -26,25 +28,31 @@ pub(crate) async fn repack(
     let is_due =
         changes > config.changes_max || catalog.index.written_ms + config.repack_ms <= writer.running_ms;
     if !is_due && !catalog.index.is_repack_due {
-        return Ok(());
+        return Ok(damaged);
     }
     let chosen = choose(catalog, writer);
     let mut windows = read_extents(&bucket, writer.shard, &chosen, 1);
     let mut copied = 0;
+    let mut replaced = BTreeSet::new();
     let mut written: BTreeMap<CopyKey, Vec<RowExtent>> = BTreeMap::new();
     while bucket.io.now().mono_ms < until_ms
         && let Some(window) = windows.try_next().await?
     {
         copied += window.len();
-        for ((key, extent), rows) in window {
-            for row in rows? {
+        for ExtentRows { entry: (key, extent), rows, damage } in window {
+            if let Some(damage) = damage {
+                damaged.insert(extent.part.object, damage);
+                continue;
+            }
+            replaced.insert((key, extent));
+            for row in rows {
                 writer.push_row(written.entry(key).or_default(), &row, extent.first).await?;
             }
         }
     }
     for (key, new) in written {
         let extents = &mut catalog.copies.get_mut(&key).expect("its extents were chosen").extents;
-        extents.retain(|old| chosen[..copied].binary_search(&(key, *old)).is_err());
+        extents.retain(|old| !replaced.contains(&(key, *old)));
         extents.extend(new);
         extents.sort_unstable();
     }
@@ -53,7 +61,7 @@ pub(crate) async fn repack(
     if copied > 0 || (is_due && changes > 0) {
         catalog.write_index(writer).await?;
     }
-    Ok(())
+    Ok(damaged)
 }
 
 /// The extents to copy, in order. Those of this round stay.

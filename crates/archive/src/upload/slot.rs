@@ -1,6 +1,6 @@
 //! Brings the copies of a slot to its captured state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_broker::PartitionId;
 use hcube_broker::archive::CaptureOrder;
@@ -9,30 +9,33 @@ use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
 
 use super::capture::ShardCapture;
-use super::copy::{accept, align, restart, review};
+use super::copy::{accept, align, cut_before, first_damaged, restart, review};
 use super::repack::repack;
+
 use crate::catalog::ShardCatalog;
-use crate::manifest::CopyKey;
+use crate::manifest::{CopyKey, ObjectId};
 use crate::rows::{hole, parse_row};
 use crate::tasks::Result;
 use crate::writer::ObjectWriter;
 
-const REMOVED: &str = "loses records by retention or compaction before they are uploaded; keep them longer, or use a faster store";
+pub(super) const REMOVED: &str = "loses records by retention or compaction before they are uploaded; keep them longer, or use a faster store";
 
 pub(super) struct SlotUpload<'u> {
     pub capture: &'u mut ShardCapture,
     pub slot: &'u SlotStateMachine,
     pub catalog: &'u mut ShardCatalog,
     pub writer: &'u mut ObjectWriter,
+    /// The objects to replace.
+    pub damaged: BTreeSet<ObjectId>,
 }
 
-fn behind() -> ArchiveProblem {
+pub(super) fn behind() -> ArchiveProblem {
     ArchiveCause::Behind
         .with("the upload has not caught up; if the pending bytes do not fall, use a faster store")
 }
 
 impl SlotUpload<'_> {
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.writer.bucket.io.now().mono_ms
     }
 
@@ -45,15 +48,23 @@ impl SlotUpload<'_> {
         self.catalog.copies.retain(|key, _| self.slot.partition(key.partition).is_some());
         let mut unread = BTreeMap::new();
         for (id, state) in self.slot.partitions() {
-            self.catalog.copies.entry(CopyKey::second(id)).and_modify(|copy| align(copy, state));
+            if let Some(second) = self.catalog.copies.get_mut(&CopyKey::second(id)) {
+                align(second, state);
+                cut_before(second, &self.damaged);
+            }
             let copy = self.catalog.copies.entry(CopyKey::first(id)).or_default();
             align(copy, state);
-            unread.extend((copy.end < state.next_offset()).then_some((id, copy.end)));
+            let from = first_damaged(copy, &self.damaged).map_or(copy.end, |extent| extent.first);
+            unread.extend((from < state.next_offset()).then_some((id, from)));
+        }
+        if !self.damaged.is_empty() && !self.catalog.index.blocks.is_empty() {
+            self.catalog.write_index(self.writer).await?;
         }
         self.capture.send(CaptureOrder::Narrow(unread.clone()));
         let mut gap = None;
         while let Some(first) = unread.keys().next().copied() {
             let id = std::iter::from_fn(&urgent).find(|id| unread.contains_key(id)).unwrap_or(first);
+            gap = gap.or(self.replace(id, deadline_ms).await?);
             gap = gap.or(self.extend(CopyKey::first(id), deadline_ms).await?);
             unread.remove(&id);
             self.capture.send(CaptureOrder::Done(id));
@@ -122,8 +133,8 @@ impl SlotUpload<'_> {
         Ok(is_spoiled.then(|| self.capture.gap(id, REMOVED)))
     }
 
-    /// Frees space in the store until a time. Second copies get the first half of it.
-    pub async fn maintain(&mut self, until_ms: u64) -> Result<()> {
+    /// Frees space in the store until a time. Second copies get the first half of it. Returns the new damage that it finds.
+    pub async fn maintain(&mut self, until_ms: u64) -> Result<BTreeMap<ObjectId, ArchiveProblem>> {
         let half_ms = self.now_ms().midpoint(until_ms);
         for (id, state) in self.slot.partitions().filter(|(_, state)| state.is_compacted()) {
             let second = CopyKey::second(id);
@@ -142,7 +153,9 @@ impl SlotUpload<'_> {
                 }
             }
         }
-        repack(self.catalog, self.writer, until_ms).await
+        let mut found = repack(self.catalog, self.writer, until_ms).await?;
+        found.retain(|object, _| !self.damaged.contains(object));
+        Ok(found)
     }
 
     /// About the size of the captured records that the first copies lack.

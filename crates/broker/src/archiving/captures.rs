@@ -21,7 +21,7 @@ use crate::{Action, ReadError, ReadToken};
 
 /// The longest barrier. It also delays heartbeats, so it is half of an election timeout.
 const BARRIER_MS_MAX: u64 = 500;
-/// Captures and holds end after this many ticks without a message of the archiver.
+/// Captures and holds end after this many ticks without a message of the archiver or of the round.
 const IDLE_TICKS: u64 = 1_200;
 
 type ReadResult = Result<Vec<StoredBatch>, ReadError>;
@@ -125,6 +125,11 @@ impl Captures {
             }
             Some(_) => cx.confirm(call, shard),
         }
+    }
+
+    /// The round still waits for the upload, in which one object may take minutes.
+    pub(super) fn keep(&mut self) {
+        self.idle_ticks = 0;
     }
 
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {

@@ -247,6 +247,9 @@ impl Snapshots {
                 if let Some(replica) = cx.replicas.slots.get(&shard) {
                     staging.find_missing(&replica.slot);
                 }
+                if staging.is_full {
+                    cx.notify(PeerNotice::SnapshotTooLarge);
+                }
             }
         }
         self.advance_staging(cx, flushes, shard);

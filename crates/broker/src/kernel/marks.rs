@@ -111,7 +111,7 @@ impl LogMarks {
         }
     }
 
-    /// What a pulse tells a node.
+    /// The marks in a pulse to a node.
     pub fn for_node(&self, node: NodeId) -> PulseMarks {
         let is_durable = self.urgency < NoteUrgency::Synced && self.syncing.is_none();
         let own = LogMark { generation: self.note.generation, run: self.run().id, position: self.position };

@@ -12,6 +12,8 @@ use crate::transaction::TransactionAnswer;
 /// The kernel queues notices, and [`crate::Peer`] delivers each to all components before it serves the next call.
 #[derive(Debug)]
 pub(crate) enum PeerNotice {
+    /// The disk has had no room for the records of a snapshot.
+    SnapshotTooLarge,
     Tick,
     /// Follows each [`crate::Config::retention_ticks`]th tick, for work that looks at all partitions. Also follows the end of a hold
     /// that has delayed such work.

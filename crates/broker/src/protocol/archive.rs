@@ -41,6 +41,8 @@ pub enum ArchiveInput {
     Command { call: u64, command: ArchiveCommand },
     /// The body of a [`RoundStep::Work`].
     Work { call: u64, body: Bytes },
+    /// A [`RoundStep::Fetch`].
+    Fetch { call: u64, shard: ShardId, partition: PartitionId, offsets: Range<u64> },
     /// The result of the output with this ID.
     Result { id: u64, result: PeerResult },
     /// Deletions wait until these partitions are read.

@@ -142,7 +142,7 @@ pub struct WitnessDetails {
     pub is_trusted: bool,
     /// Whether its disk went back, or a replica there was reset.
     pub is_rewound: bool,
-    /// Whether a voter has not told it yet how far it has seen its log.
+    /// Whether it has no mark of its own log from some voter yet.
     pub is_provisional: bool,
     /// For how many ticks it has found that no log can reach its floor.
     pub blocked_ticks: Option<u64>,

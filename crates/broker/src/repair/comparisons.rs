@@ -39,9 +39,15 @@ const VERIFY_TICKS: u64 = 300;
 /// Votes wait this long for the end of the log of a voter whose link has opened, and then for the election of that voter.
 const RESPONSE_TICKS: u64 = 10;
 const PREFERENCE_TICKS: u64 = 60;
+/// A shard without a comparison in progress is looked at this seldom, which keeps an idle peer cheap.
+const QUIET_TICKS: u64 = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Comparisons(BTreeMap<ShardId, Comparison>);
+pub(super) struct Comparisons {
+    all: BTreeMap<ShardId, Comparison>,
+    /// Those that need the next tick.
+    busy: BTreeSet<ShardId>,
+}
 
 #[derive(Debug, Default)]
 struct Comparison {
@@ -72,12 +78,19 @@ impl Comparisons {
         match notice {
             PeerNotice::Tick => {
                 cx.replicas.voter_logs.retain(|_, (_, until)| cx.env.ticks < *until);
-                for shard in cx.replicas.shards.ids().collect::<Vec<_>>() {
-                    self.0.entry(shard).or_default().tick(cx, shard);
+                if cx.env.ticks.is_multiple_of(QUIET_TICKS) {
+                    self.busy.extend(cx.replicas.shards.ids());
+                }
+                for shard in std::mem::take(&mut self.busy) {
+                    if cx.replicas.shards.replica(shard).is_some() {
+                        let comparison = self.all.entry(shard).or_default();
+                        comparison.tick(cx, shard);
+                        self.busy.extend(comparison.is_busy().then_some(shard));
+                    }
                 }
             }
             // It comes before all commands of the term.
-            PeerNotice::Elected(shard) => self.0.entry(*shard).or_default().propose_check(cx, *shard),
+            PeerNotice::Elected(shard) => self.all.entry(*shard).or_default().propose_check(cx, *shard),
             PeerNotice::Linked(node) => {
                 for shard in cx
                     .replicas
@@ -86,7 +99,8 @@ impl Comparisons {
                     .filter(|shard| voters(cx.env, *shard).contains(node))
                     .collect::<Vec<_>>()
                 {
-                    let comparison = self.0.entry(shard).or_default();
+                    self.busy.insert(shard);
+                    let comparison = self.all.entry(shard).or_default();
                     if cx
                         .replicas
                         .shards
@@ -102,19 +116,21 @@ impl Comparisons {
                 }
             }
             PeerNotice::Contradicted(shard) if cx.replicas.shards.replica(*shard).is_some() => {
-                let comparison = self.0.entry(*shard).or_default();
+                let comparison = self.all.entry(*shard).or_default();
+                self.busy.insert(*shard);
                 comparison.contradicted.get_or_insert((cx.env.ticks, 0)).1 = cx.env.ticks;
                 comparison.review(cx, *shard);
             }
             PeerNotice::Destroyed { shard, .. } | PeerNotice::Distrusted(Some(shard)) => {
-                self.0.remove(shard);
+                self.all.remove(shard);
                 cx.replicas.disputes.remove(shard);
             }
             PeerNotice::Answered { origin: Origin::Comparison(shard, node), result } => {
                 if let Some(comparison) =
-                    self.0.get_mut(shard).filter(|_| cx.replicas.shards.replica(*shard).is_some())
+                    self.all.get_mut(shard).filter(|_| cx.replicas.shards.replica(*shard).is_some())
                 {
                     comparison.answered(cx, *shard, *node, result);
+                    self.busy.insert(*shard);
                 }
             }
             _ => {}
@@ -123,10 +139,11 @@ impl Comparisons {
 
     /// Has all replicas of the shards that this peer leads compared now.
     pub fn verify(&mut self, cx: &mut Context<'_>) {
-        for (shard, comparison) in &mut self.0 {
+        for (shard, comparison) in &mut self.all {
             if let Some(indexes) =
                 cx.replicas.shards.indexes(*shard).filter(|_| cx.replicas.is_ready_leader(*shard))
             {
+                self.busy.insert(*shard);
                 comparison.verifying = Some((indexes.last, cx.env.ticks + VERIFY_TICKS));
                 comparison.propose_check(cx, *shard);
             }
@@ -134,11 +151,13 @@ impl Comparisons {
     }
 
     pub fn is_verifying(&self) -> bool {
-        self.0.values().any(|comparison| comparison.verifying.is_some())
+        self.all.values().any(|comparison| comparison.verifying.is_some())
     }
 
     pub fn awaits_administrator(&self, env: &Environment) -> bool {
-        self.0.values().any(|comparison| comparison.blocked_tick.is_some() || comparison.stuck(env).is_some())
+        self.all
+            .values()
+            .any(|comparison| comparison.blocked_tick.is_some() || comparison.stuck(env).is_some())
     }
 
     /// What the replicas would lose that wait for voters which do not respond.
@@ -147,7 +166,7 @@ impl Comparisons {
         env: &'c Environment,
         replicas: &'c Replicas,
     ) -> impl Iterator<Item = LossRecord> + 'c {
-        self.0.iter().filter_map(|(shard, comparison)| {
+        self.all.iter().filter_map(|(shard, comparison)| {
             let LostEntries { id, cause, ranges, .. } =
                 comparison.loss(env, replicas, *shard, comparison.stuck(env)?)?;
             Some(LossRecord::new(id, *shard, cause, ranges))
@@ -155,7 +174,7 @@ impl Comparisons {
     }
 
     pub fn accept_loss(&mut self, cx: &mut Context<'_>) {
-        for (shard, comparison) in &mut self.0 {
+        for (shard, comparison) in &mut self.all {
             if let Some(winner) = comparison.stuck(cx.env) {
                 comparison.give_up(cx, *shard, winner);
             }
@@ -168,6 +187,13 @@ fn voters(env: &Environment, shard: ShardId) -> BTreeSet<NodeId> {
 }
 
 impl Comparison {
+    fn is_busy(&self) -> bool {
+        !self.due.is_empty()
+            || !self.responses.is_empty()
+            || self.contradicted.is_some()
+            || self.verifying.is_some()
+    }
+
     fn tick(&mut self, cx: &mut Context<'_>, shard: ShardId) {
         let (check, (_, last)) =
             cx.replicas.history(cx.env, shard).map(|own| (own.last_check(), own.last())).unwrap_or_default();

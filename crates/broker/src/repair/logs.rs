@@ -15,6 +15,7 @@ use hcube_core::tree::CollectTree as _;
 use hcube_log::{Base, Certainty, DamagedEntry, Entry};
 
 use self::loss::LossStage;
+use super::archived::{fetch_batch, with_batch};
 use super::copies::combined_entry;
 use super::floor::{floor, leader, possible_voters};
 use super::witness::own_witness;
@@ -50,6 +51,9 @@ struct LogRepair {
     /// Ticks with a leader.
     led_ticks: u64,
     loss: LossStage,
+    /// Whether the archive may have the next entry, and whether its last response was without it. Until then, nothing is lost.
+    asks_archive: bool,
+    archive_lacks: bool,
     /// See [`crate::damage::WitnessDetails::vouched`].
     vouched: Option<(u64, u64)>,
 }
@@ -95,6 +99,11 @@ impl LogRepairs {
             } else {
                 repair.decide(cx, shard, &nodes);
                 nodes.extend(other_replicas(cx, shard));
+                if repair.blocked_tick.is_some() {
+                    let last = log_end(cx, shard).1;
+                    let next = repair.damaged.values().filter(|(entry, _)| entry.index == last + 1);
+                    repair.asks_archive = fetch_batch(cx, shard, next.map(|(_, copy)| copy));
+                }
             }
             nodes.insert(cx.env.node);
             if shard == ShardId::META {
@@ -103,19 +112,17 @@ impl LogRepairs {
             }
             nodes.into_iter().for_each(|node| repair.ask(cx, shard, node));
         }
-        self.free_space(cx);
+        if cx.env.disk_full && cx.env.ticks.is_multiple_of(LEADER_TICKS) {
+            self.free_space(cx);
+        }
     }
 
     /// A full disk cannot keep what damage has left, and also store what the leaders send.
-    fn free_space(&self, cx: &mut Context<'_>) {
+    pub fn free_space(&self, cx: &mut Context<'_>) {
         let is_led = |(shard, repair): (&ShardId, &LogRepair)| {
             has_leader(cx, *shard) && repair.led_ticks >= LEADER_TICKS
         };
-        if cx.env.disk_full
-            && cx.env.ticks.is_multiple_of(LEADER_TICKS)
-            && !self.0.is_empty()
-            && self.0.iter().all(is_led)
-        {
+        if !self.0.is_empty() && self.0.iter().all(is_led) {
             self.0.keys().for_each(|shard| cx.replicas.shards.drop_salvage(*shard));
             cx.actions.push(Action::Repair(RepairJob::RemoveOrphans));
         }
@@ -128,6 +135,18 @@ impl LogRepairs {
 
     pub fn vouched(&self, shard: ShardId) -> Option<(u64, u64)> {
         self.0.get(&shard)?.vouched
+    }
+
+    pub fn batch_fetched(&mut self, cx: &mut Context<'_>, shard: ShardId, result: &Result<Answer, Error>) {
+        // Once a loss is accepted, another entry stands for this one.
+        let Some(repair) = self.0.get_mut(&shard).filter(|repair| !repair.loss.is_accepted()) else { return };
+        let restored = repair.damaged.values().filter_map(|copy| with_batch(copy, result));
+        let restored = restored.max_by_key(|entry| (entry.term, entry.link.is_committed));
+        repair.archive_lacks = restored.is_none() && matches!(result, Ok(Answer::CompactedRecords { .. }));
+        if let Some(entry) = restored {
+            adopt(cx, shard, vec![entry]);
+            repair.blocked_tick = None;
+        }
     }
 
     pub fn answered(
@@ -166,6 +185,13 @@ fn usable_witness(cx: &Context<'_>, shard: ShardId, result: &Result<Answer, Erro
     let Ok(Answer::Witness(witness)) = result else { return None };
     let histories = cx.replicas.history(cx.env, shard).zip(witness.details.as_ref());
     histories.is_none_or(|(own, other)| !own.compare(&other.history).differs()).then(|| (**witness).clone())
+}
+
+fn adopt(cx: &mut Context<'_>, shard: ShardId, entries: Vec<CopiedEntry>) {
+    let entries = entries
+        .into_iter()
+        .map(|CopiedEntry { index, term, kind, link, data }| (Entry { index, term, kind, data }, link));
+    cx.replicas.shards.adopt(shard, entries);
 }
 
 fn has_leader(cx: &Context<'_>, shard: ShardId) -> bool {
@@ -260,10 +286,7 @@ impl LogRepair {
                 && self.witnesses.iter().all(|(node, other)| !other.leads || !self.responds(node))
         };
         if !cx.env.disk_full || is_needed() {
-            let entries = entries.into_iter().map(|CopiedEntry { index, term, kind, link, data }| {
-                (Entry { index, term, kind, data }, link)
-            });
-            cx.replicas.shards.adopt(shard, entries);
+            adopt(cx, shard, entries);
         }
         let last = witness.last;
         if self.witnesses.insert(node, witness).is_none_or(|before| before.last != last) {

@@ -18,9 +18,14 @@ use crate::slot::LossOutcome;
 const TIMEOUT_MS: u64 = 3_000;
 /// Ticks between two attempts to report a loss.
 const REPORT_TICKS: u64 = 10;
+/// Ticks between two steps towards resuming.
+const STEP_TICKS: u64 = 5;
 
 pub(super) fn tick(cx: &mut Context<'_>) {
-    if cx.env.meta.feature_level < feature::LOSSES || cx.replicas.shards.trust(ShardId::META) != Trust::Full {
+    if !cx.env.ticks.is_multiple_of(STEP_TICKS)
+        || cx.env.meta.feature_level < feature::LOSSES
+        || cx.replicas.shards.trust(ShardId::META) != Trust::Full
+    {
         return;
     }
     if cx.env.ticks.is_multiple_of(REPORT_TICKS) {

@@ -1,4 +1,4 @@
-//! Fetches unreadable records from the other replicas into a new file, as a replica does that catches up.
+//! Fetches unreadable records into a new file, as a replica does that catches up: from the other replicas, or else from the archive.
 
 use std::collections::VecDeque;
 
@@ -8,8 +8,10 @@ use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
 use hcube_log::{SortedFileId, SortedFileMeta};
 
+use super::archived::fetch_archived;
 use super::copies::combined_batch;
 use super::fit::{Misfit, combined, marks_of};
+use super::spare::SpareSearch;
 use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
@@ -67,6 +69,10 @@ struct Refusals {
     damage_end: Option<u64>,
     /// After all have refused: what each sender has in place of the next batch.
     copies: Vec<Option<StoredBatch>>,
+    /// Then the logs of the untrusted senders.
+    spare: SpareSearch,
+    /// That is the last step.
+    has_asked_archive: bool,
 }
 
 impl RecordRepairs {
@@ -150,7 +156,7 @@ impl RecordRepairs {
                 Request::FetchDamaged { node, shard: file.shard, partition, offset: next },
                 FETCH_TIMEOUT_MS,
             );
-        } else if !transfer.write_combined(cx) && !transfer.write_hole(cx) {
+        } else if !transfer.write_combined(cx) && !transfer.ask_further(cx) && !transfer.write_hole(cx) {
             return transfer.postpone(cx);
         }
         self.transfer = Some(transfer);
@@ -160,6 +166,14 @@ impl RecordRepairs {
         let mut transfer = self.transfer.take().expect("a request belongs to a transfer");
         let shard = transfer.file.shard;
         let Some(own) = transfer.own(cx) else { return transfer.postpone(cx) };
+        if transfer.refusals.spare.is_running || transfer.refusals.has_asked_archive {
+            if !transfer.write_further(cx, result) {
+                self.proceed(cx, transfer);
+                return self.start_next(cx);
+            }
+            self.transfer = Some(transfer);
+            return;
+        }
         if transfer.refusals.count == transfer.senders.len() {
             transfer.refusals.is_uncertain |= result.is_err();
             transfer.refusals.copies.push(if let Ok(Answer::DamagedBatch(copy)) = result {
@@ -182,6 +196,9 @@ impl RecordRepairs {
                 (Vec::new(), None)
             }
             other => {
+                let is_untrusted =
+                    other == Err(Error::Overloaded) && cx.env.meta.feature_level >= feature::LOSSES;
+                transfer.refusals.spare.nodes.extend(is_untrusted.then(|| (transfer.senders[0], 1)));
                 transfer.refusals.is_uncertain |= other != Err(Error::ReplicaNotFound)
                     && !failpoints::is_enabled(Failpoint::LostAfterOneReplica);
                 (Vec::new(), None)
@@ -294,6 +311,39 @@ impl Transfer {
         let marks = marks_of(own, &chunk, own.compaction().marks);
         let fits = self.check(own, &chunk, marks).is_ok();
         if fits {
+            self.write(cx, batches, chunk, marks);
+        }
+        fits
+    }
+
+    /// Asks the untrusted replicas, and then the archive. Returns whether a request has begun.
+    fn ask_further(&mut self, cx: &mut Context<'_>) -> bool {
+        if let Some(request) = self.refusals.spare.next_request(self.file.shard) {
+            cx.call(Origin::Repair, request, FETCH_TIMEOUT_MS);
+            return true;
+        }
+        !std::mem::replace(&mut self.refusals.has_asked_archive, true)
+            && fetch_archived(cx, Origin::Repair, self.file.shard, self.run.partition, self.next..self.end)
+    }
+
+    /// Returns whether one of those has sent records that fit.
+    fn write_further(&mut self, cx: &mut Context<'_>, result: Result<Answer, Error>) -> bool {
+        let (batches, marks) = match result {
+            result if self.refusals.spare.is_running => (
+                self.refusals.spare.answered(result, self.run.partition, self.next..self.end),
+                CompactionMarks::default(),
+            ),
+            Ok(Answer::CompactedRecords { batches, marks }) => (batches, marks),
+            _ => {
+                self.refusals.is_uncertain = true;
+                return false;
+            }
+        };
+        let Some((own, chunk)) = self.own(cx).zip(chunk_of(&batches)) else { return false };
+        let marks = marks_of(own, &chunk, marks);
+        let fits = self.check(own, &chunk, marks).is_ok();
+        if fits {
+            self.has_holes |= chunk.holes > 0;
             self.write(cx, batches, chunk, marks);
         }
         fits

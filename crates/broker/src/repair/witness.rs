@@ -1,4 +1,4 @@
-//! Tells another replica what this node has of its shard. An untrusted one also asks its own node.
+//! Reports to another replica what this node has of its shard. An untrusted one also asks its own node.
 
 use std::collections::BTreeMap;
 

@@ -126,7 +126,7 @@ impl PartitionState {
         }
     }
 
-    fn used_transactions(&mut self) -> &mut PartitionTransactions {
+    pub(super) fn used_transactions(&mut self) -> &mut PartitionTransactions {
         if self.transactions().is_none() {
             self.set_transactions(PartitionTransactions {
                 settled_end: self.next_offset(),

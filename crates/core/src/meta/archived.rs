@@ -18,10 +18,18 @@ impl Meta {
         Self { archive: Arc::default(), history: ShardHistory::default(), ..self.clone() }.encode()
     }
 
-    /// Adds topics of archived metadata to a genesis, with their ids, groups and settings, and all access rules.
-    pub fn restore(&mut self, archived: &Self, is_chosen: impl Fn(&Topic) -> bool) {
+    /// A copy with only some topics.
+    #[must_use]
+    pub fn with_topics(&self, is_chosen: impl Fn(&Topic) -> bool) -> Self {
+        let mut meta = self.clone();
+        self.topics().filter(|topic| !is_chosen(topic)).for_each(|topic| meta.remove_topic(&topic.name));
+        meta
+    }
+
+    /// Adds the topics of archived metadata to a genesis, with their ids, groups and settings, and all access rules.
+    pub fn restore(&mut self, archived: &Self) {
         assert_eq!((self.slots, self.topic_count()), (archived.slots, 0), "not a genesis for this archive");
-        for topic in archived.topics().filter(|topic| is_chosen(topic)) {
+        for topic in archived.topics() {
             self.insert_topic(Topic::clone(topic));
             self.annotate(topic.id, archived.annotations(topic.id).clone());
             self.read_replicas.extend(archived.read_replicas.get_key_value(&topic.id));

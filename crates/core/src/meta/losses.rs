@@ -28,7 +28,7 @@ impl Meta {
     }
 
     /// The hole of a loss may be the end of its partition, as the marker of a transaction is.
-    fn allow_holes(&mut self, topic: TopicId) {
+    pub fn allow_holes(&mut self, topic: TopicId) {
         if self.topic_by_id(topic).is_some() {
             let mut annotations = self.annotations(topic).clone();
             annotations.insert(TRANSACTIONAL.to_owned(), "true".to_owned());

@@ -40,7 +40,7 @@ pub struct StoreAccessSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("enum" = ["WebIdentity", "PodIdentity", "InstanceMetadata"]))]
     pub identity: Option<String>,
-    /// URL of the server, if it is not that of the cloud provider.
+    /// URL of the server, if it is not that of the cloud provider. With `https://{bucket}.HOST`, requests to S3 are virtual-hosted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512), extend("pattern" = ENDPOINT_PATTERN))]
     pub endpoint: Option<String>,
@@ -77,6 +77,12 @@ pub struct RestoreSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub topics: Vec<String>,
+    /// Takes the archive over at once, without watching for three intervals whether the old hypercube still writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_wait: bool,
+    /// Restores all that is intact. The offsets of damaged messages become holes, which Events and the log of the first peer list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
 }
 
 /// The restore points of an archive.

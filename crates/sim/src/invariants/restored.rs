@@ -1,6 +1,6 @@
 //! What a restore has written to the disks. Its chunks describe its files, and all replicas of a slot are equal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_broker::PartitionId;
 use hcube_broker::request::StoredBatch;
@@ -25,6 +25,8 @@ pub(crate) struct SlotContent {
     pub index: u64,
     pub state: SlotStateMachine,
     pub records: BTreeMap<PartitionId, ProducedRecords>,
+    /// The offsets at which batches begin.
+    pub batches: BTreeSet<(PartitionId, u64)>,
 }
 
 #[derive(Clone)]
@@ -66,6 +68,7 @@ impl RestoredCluster {
 fn read(disk: &FaultyDisk, base: &Base) -> SlotContent {
     let state = SlotStateMachine::decode(&base.state).expect("a restored state is valid");
     let mut records = BTreeMap::new();
+    let mut batches = BTreeSet::new();
     for (id, partition) in state.partitions() {
         let mut all = ProducedRecords::new();
         let mut next =
@@ -85,6 +88,7 @@ fn read(disk: &FaultyDisk, base: &Base) -> SlotContent {
                     row.base_offset
                 );
                 next = row.end_offset();
+                batches.insert((id, row.base_offset));
                 add_batch(
                     &mut all,
                     StoredBatch {
@@ -100,5 +104,5 @@ fn read(disk: &FaultyDisk, base: &Base) -> SlotContent {
         check!(NAME, next == partition.next_offset(), "{id:?} ends at {next}");
         records.insert(id, all.split_off(&partition.log_start()));
     }
-    SlotContent { index: base.index, state, records }
+    SlotContent { index: base.index, state, records, batches }
 }

@@ -1,6 +1,7 @@
 //! The run with an archive: faults of the store, then of the cluster too, recovery, and then one disaster.
 
 mod cluster;
+mod damage;
 mod disasters;
 mod producers;
 mod takeover;
@@ -18,7 +19,7 @@ use crate::store::StoreFaults;
 use crate::streams::{once_in, pick};
 
 /// The kinds of [`trouble`].
-const TROUBLES: u64 = 6;
+const TROUBLES: u64 = 7;
 
 /// Each run has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,22 +27,28 @@ pub enum ArchiveDisaster {
     TotalLoss,
     OldClusterRuns,
     CopiedDisks,
-    LostObject,
+    DamagedObjects,
     SlowUpload,
     DisturbedBarriers,
     LostSlot,
+    AbandonedRestores,
+    RestoreWithHoles,
+    DamagedDisks,
 }
 
 impl ArchiveDisaster {
     pub fn of_seed(seed: u64) -> Self {
-        match seed % 7 {
+        match seed % 10 {
             0 => Self::TotalLoss,
             1 => Self::OldClusterRuns,
             2 => Self::CopiedDisks,
-            3 => Self::LostObject,
+            3 => Self::DamagedObjects,
             4 => Self::SlowUpload,
             5 => Self::DisturbedBarriers,
-            _ => Self::LostSlot,
+            6 => Self::LostSlot,
+            7 => Self::AbandonedRestores,
+            8 => Self::RestoreWithHoles,
+            _ => Self::DamagedDisks,
         }
     }
 }
@@ -55,6 +62,7 @@ pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
     match ArchiveDisaster::of_seed(scenario.seed) {
         ArchiveDisaster::DisturbedBarriers => disasters::disturb_barriers(scenario),
         ArchiveDisaster::LostSlot => disasters::lose_a_slot(scenario),
+        ArchiveDisaster::DamagedDisks => damage::damage_all_disks(scenario),
         _ => {}
     }
     let mut run = ArchivedCluster::found(cluster(scenario, |config| {
@@ -74,7 +82,12 @@ pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
         ArchiveDisaster::TotalLoss => run = takeover::after_total_loss(run),
         ArchiveDisaster::OldClusterRuns => run = takeover::beside_the_old_cluster(run),
         ArchiveDisaster::CopiedDisks => disasters::copy_all_disks(&mut run),
-        ArchiveDisaster::LostObject => disasters::lose_an_object(&mut run),
+        ArchiveDisaster::DamagedObjects => damage::damage_objects(&mut run),
+        ArchiveDisaster::AbandonedRestores => run = takeover::after_abandoned_restores(run),
+        ArchiveDisaster::RestoreWithHoles => {
+            damage::restore_around_damage(&mut run);
+            run = takeover::with_holes(run);
+        }
         ArchiveDisaster::SlowUpload => disasters::upload_slowly(&mut run),
         _ => {}
     }
@@ -110,6 +123,10 @@ fn trouble(run: &mut ArchivedCluster, kind: u64) {
         2 => faults.range_us = 900_000,
         3 => faults.rate = 200,
         4 => faults.stalls_checkpoints = true,
+        5 => {
+            faults.absent_until_us = sim.time_us + sim.streams.archive.below(4_000_000);
+            faults.lists_absent = once_in(&mut sim.streams.archive, 2);
+        }
         _ => {
             let running = sim.running_members();
             sim.network.lossy_machine = pick(&mut sim.streams.archive, &running);
@@ -118,7 +135,22 @@ fn trouble(run: &mut ArchivedCluster, kind: u64) {
     sim.store.faults = faults;
 }
 
+/// The administrator knows of the floors that the store replaces.
+fn accept_replaced_floors(run: &mut ArchivedCluster) -> bool {
+    // A resume would also end a fence.
+    let damage = run
+        .running_meta()
+        .filter(|meta| !meta.archive.is_fenced())
+        .and_then(|meta| meta.archive.damage.clone());
+    if let Some(damage) = &damage {
+        check!("only injured objects are damaged", damage.detail.contains("was replaced"), "{damage}");
+        run.send(Request::Archive(ArchiveCommand::Resume));
+    }
+    damage.is_some()
+}
+
 fn step(run: &mut ArchivedCluster) {
+    accept_replaced_floors(run);
     if once_in(&mut run.sim.streams.archive, 8) {
         run.send(Request::Archive(ArchiveCommand::Checkpoint));
     }
@@ -137,10 +169,11 @@ fn heal(run: &mut ArchivedCluster) {
         run.admin.run(&mut run.sim, &targets);
         run.admin.unfinished().is_empty() && differences(&run.sim).is_empty()
     });
+    run.wait("a fence ends when the checkpoint is back", |run| !run.state().is_fenced());
     run.load = SimLoad::All;
-    run.wait_for_restore_point();
-    let state = run.state();
-    check!("only injured objects are damaged", state.damage.is_none(), "{state:?}");
+    // A replaced floor counts as damage until the next one.
+    let number = run.wait_for_restore_point();
+    run.wait("the floor rises", |run| !accept_replaced_floors(run) && run.store().floor() > number);
 }
 
 fn check_garbage(run: &mut ArchivedCluster) {
@@ -149,6 +182,10 @@ fn check_garbage(run: &mut ArchivedCluster) {
     // A failed command may leave its probe.
     let old: Vec<_> = run.store().objects.keys().filter(|key| !key.starts_with("probes/")).cloned().collect();
     run.wait("garbage is deleted", |run| {
+        // The scrub may find late what old restore points have lost.
+        if run.store().injured.is_some() && run.state().damage.is_some() {
+            run.succeed(&ArchiveCommand::Resume);
+        }
         let store = run.store();
         let is_needed = |key| store.needed.values().any(|keys| keys.contains(key));
         store.floor() > number && old.iter().all(|key| !store.objects.contains_key(key) || is_needed(key))

@@ -287,7 +287,9 @@ impl CompactedRun {
             self.run_for(1_000);
             let survivors = self.histories[usize::from(partition)].survivors();
             let counted = |at: usize| {
-                let slot = self.sim.machines[at].peer()?.slot(self.shard(partition))?;
+                // A repair divides the holes of a chunk by an estimate, and a later pass may count only one part again.
+                let machine = Some(&self.sim.machines[at]).filter(|machine| !machine.was_injured)?;
+                let slot = machine.peer()?.slot(self.shard(partition))?;
                 Some(slot.partition((self.topic.id, partition))?.messages(&(0..u64::MAX)))
             };
             let counts: Vec<u64> = self.sim.running_members().into_iter().filter_map(counted).collect();

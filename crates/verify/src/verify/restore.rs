@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context as _, bail, ensure};
 use hcube_api::archive::{RestoreSelection, ScheduleChange, StoreAddress};
 use hcube_api::messages::{PullQuery, Start};
-use hcube_cli_common::archive::{ArchiveUse, FAILING_MAX, checkpoint, enable};
+use hcube_cli_common::archive::{ArchiveUse, checkpoint, enable};
 use hcube_cli_common::output::Output;
 use hcube_client::Url;
 use hcube_core::topic::Name;
@@ -63,7 +63,7 @@ impl RestoreCheck {
         self.transactional = transactional.to_vec();
         let fleet = Fleet::view(&self.dir)?;
         self.before = self.read(&fleet).await?;
-        let archive = checkpoint(&fleet.admins(None)?, fleet.cluster_id(), FAILING_MAX, output).await?;
+        let archive = checkpoint(&fleet.admins(None)?, fleet.cluster_id(), None, output).await?;
         self.selection.at_ms = archive.newest_restore_point_ms;
         Ok(())
     }

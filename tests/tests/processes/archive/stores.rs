@@ -1,19 +1,19 @@
-//! SeaweedFS as the store.
+//! SeaweedFS over TLS, and Azurite, as the store.
 
 use std::fs;
 
-use hcube_tests::s3_server::S3Server;
+use hcube_tests::store_server::StoreServer;
 use hcube_tests::{LocalCluster, Shape, eventually, load, seconds};
 use rustix::process::Signal;
 
-use super::{all, files_with, hcube, refused, started, up, wait_for_fault};
+use super::{all, files_with, hcube, messages, refused, started, up, wait_for_fault};
 
 const WRONG_SECRET: &str = "a-wrong-secret-of-the-tests";
 
 #[test]
 fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
-    let server = S3Server::start();
-    let endpoint = format!("--store-endpoint {}", server.endpoint);
+    let server = StoreServer::start("seaweedfs");
+    let endpoint = format!("--store-endpoint https://127.0.0.1:{}", server.port + 8);
     let access = format!("{endpoint} --credentials {}", server.credentials().display());
     let source = format!("s3://archive/prod {access}");
     let secret_file = server.credentials().join("AWS_SECRET_ACCESS_KEY");
@@ -50,7 +50,8 @@ fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
     });
     all(&old, &["archive checkpoint"]);
     eventually("the deletion of the first checkpoint", seconds(120), || {
-        let first = old.client.get(format!("{}/archive/prod/checkpoints/{:020}", server.endpoint, 1));
+        let first =
+            old.client.get(format!("http://127.0.0.1:{}/archive/prod/checkpoints/{:020}", server.port, 1));
         (old.send(first).status == 404).then_some(())
     });
     old.stop_all(true);
@@ -63,4 +64,35 @@ fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
     let mark = "-of-the-tests";
     assert!(secret.contains(mark) && !shown.contains(mark), "{shown}");
     assert_eq!([files_with(old.dir(), mark), files_with(new.dir(), mark)].concat(), []);
+}
+
+#[test]
+fn azure_checks_uploads_deletes_what_has_expired_and_is_restored() {
+    let server = StoreServer::start("azurite");
+    let source = format!(
+        "az://archive/prod --store-endpoint http://127.0.0.1:{}/tests --credentials {}",
+        server.port,
+        server.credentials().display()
+    );
+    let old = started(1, &format!("--slots 4 --archive {source} --interval 1s --window 2s"));
+    all(
+        &old,
+        &[
+            "topic create t",
+            "publish t a b c",
+            &format!("publish t {}", "large".repeat(20_000)),
+            "archive checkpoint",
+        ],
+    );
+    let first = hcube(&old, "archive status").json()["oldest_restore_point_ms"].take();
+    eventually("a sweep", seconds(60), || {
+        (hcube(&old, "archive checkpoint").json()["oldest_restore_point_ms"] != first).then_some(())
+    });
+    all(
+        &old,
+        &["archive checkpoint", "archive status", "archive disable", &format!("archive verify {source}")],
+    );
+    let new = started(1, &format!("--restore --archive {source}"));
+    assert_eq!(messages(&new, "t", 4), messages(&old, "t", 4));
+    all(&new, &["archive checkpoint"]);
 }

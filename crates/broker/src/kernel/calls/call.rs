@@ -61,6 +61,8 @@ pub(crate) enum Origin {
     Freeing(ShardId),
     /// The archiver of this peer, with its own ID for the call.
     Archiver(u64),
+    /// This peer, which asks the archive for the batch of a damaged entry.
+    ArchivedBatch(ShardId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,13 @@
 //! The requests about the archive in object storage. New variants go to the end.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use hcube_core::archive::{ArchiveProblem, ArchiveSettings};
 use hcube_core::ids::ShardId;
 use serde::{Deserialize, Serialize};
+
+use crate::command::PartitionId;
 
 /// A command of an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +53,12 @@ pub enum RoundStep {
     },
     /// A message for the peer's archiver.
     Work(Bytes),
+    /// Reads records from the last checkpoint. A peer only asks itself. The answer is `CompactedRecords`, unless the store fails.
+    Fetch {
+        shard: ShardId,
+        partition: PartitionId,
+        offsets: Range<u64>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,6 +33,12 @@ pub(super) enum LossStage {
     Closed((u64, u64)),
 }
 
+impl LossStage {
+    pub fn is_accepted(&self) -> bool {
+        matches!(self, Self::Accepted(_) | Self::Closed(_))
+    }
+}
+
 impl LogRepairs {
     pub fn surveyed(
         &mut self,
@@ -56,7 +62,10 @@ impl LogRepairs {
 
     /// The shards that wait for the administrator.
     pub fn blocked<'r>(&'r self, env: &'r Environment) -> impl Iterator<Item = ShardId> + 'r {
-        self.0.iter().filter(|(_, repair)| repair.is_blocked_for(env, STUCK_TICKS)).map(|(shard, _)| *shard)
+        let is_stuck = |repair: &LogRepair| {
+            repair.is_blocked_for(env, STUCK_TICKS) && (repair.archive_lacks || !repair.asks_archive)
+        };
+        self.0.iter().filter(move |(_, repair)| is_stuck(repair)).map(|(shard, _)| *shard)
     }
 
     /// Those of them for which this peer would accept the loss.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hcube_broker::archive::{ArchiveCommand, ArchiveOutcome};
 use hcube_broker::request::{TopicInfo, TopicRef};
-use hcube_broker::{Answer, Request, RequestId};
+use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_core::archive::{ArchiveCause, ArchiveSettings, ArchiveState};
 use hcube_core::ids::{ShardId, TopicId};
 use hcube_core::meta::Meta;
@@ -90,7 +90,7 @@ impl ArchivedCluster {
     }
 
     /// The newest metadata of the running peers.
-    fn running_meta(&self) -> Option<Arc<Meta>> {
+    pub fn running_meta(&self) -> Option<Arc<Meta>> {
         let peers = self.sim.machines.iter().filter_map(|machine| machine.peer());
         Some(
             peers
@@ -117,11 +117,15 @@ impl ArchivedCluster {
         pick(&mut self.sim.streams.clients, &running).map(|at| self.sim.send_request(at, request, TIMEOUT_MS))
     }
 
+    pub fn attempt(&mut self, request: &Request) -> Option<Result<Answer, Error>> {
+        let id = self.send(request.clone())?;
+        wait_for_reply(&mut self.sim, id, 1_000 * u64::from(TIMEOUT_MS))
+    }
+
     /// Repeats a request until it has an answer.
     pub fn request(&mut self, request: &Request) -> Answer {
         for _ in 0..100 {
-            let id = self.send(request.clone()).expect("a peer runs");
-            match wait_for_reply(&mut self.sim, id, 1_000 * u64::from(TIMEOUT_MS)) {
+            match self.attempt(request) {
                 Some(Ok(Answer::Archive(Err(problem)))) if problem.cause == ArchiveCause::Unavailable => {}
                 Some(Ok(answer)) => return answer,
                 _ => {}

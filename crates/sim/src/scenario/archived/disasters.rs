@@ -1,6 +1,5 @@
 //! Disasters after which the same cluster continues with its archive.
 
-use hcube_archive::CHECKPOINTS;
 use hcube_broker::archive::ArchiveCommand;
 use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, ShardId};
@@ -14,7 +13,6 @@ use crate::invariants::check;
 use crate::machine::NEW_LEVEL;
 use crate::scenario::single_topic::SLOTS;
 use crate::scenario::{Scenario, initial_meta, simulation};
-use crate::streams::pick;
 
 /// A copy of all disks runs beside the original. Only one of them keeps writing.
 pub(super) fn copy_all_disks(run: &mut ArchivedCluster) {
@@ -42,26 +40,6 @@ pub(super) fn copy_all_disks(run: &mut ArchivedCluster) {
     run.wait("checkpoints complete", |run| run.state().is_fenced() || run.state().summary.number > number);
     run.succeed(&ArchiveCommand::Resume);
     run.wait_for_restore_point();
-}
-
-/// An object is deleted behind the back of the cluster.
-pub(super) fn lose_an_object(run: &mut ArchivedCluster) {
-    const NAME: &str = "a lost object is replaced";
-    let keys = run.store().needed.values().next_back().cloned().unwrap_or_default();
-    let keys: Vec<_> = keys.iter().filter(|key| !key.starts_with(CHECKPOINTS)).collect();
-    let key = pick(&mut run.sim.streams.archive, &keys).expect("a restore point has objects");
-    run.store().objects.remove(key);
-    run.store().injured = Some(key.clone());
-    run.wait_for_restore_point();
-    run.wait(NAME, |run| run.store().restored.is_some());
-    run.wait_for_restore_point();
-    // The next checkpoints may not have needed the object.
-    let state = run.state();
-    let is_named =
-        state.damage.as_ref().is_none_or(|damage| damage.detail.contains(key) && state.is_floor_paused);
-    check!(NAME, is_named, "{state:?}");
-    run.run_for(2_000_000);
-    run.succeed(&ArchiveCommand::Resume);
 }
 
 /// Idle leaders are replaced without noticing it, while they still take part in rounds. Then barriers reach busy ones late.
@@ -147,7 +125,7 @@ pub(super) fn lose_a_slot(scenario: &Scenario) {
     check!(NAME, run.state().is_floor_paused, "the lost records could be swept");
 }
 
-fn healthy_cluster(scenario: &Scenario, peers: u16, replication: u8) -> ArchivedCluster {
+pub(super) fn healthy_cluster(scenario: &Scenario, peers: u16, replication: u8) -> ArchivedCluster {
     let mut sim = simulation(scenario, |setup| {
         setup.meta = initial_meta(peers, SLOTS, replication, 1);
         setup.meta.feature_level = NEW_LEVEL;

@@ -1,46 +1,157 @@
 //! A new cluster of another size continues the archive, with the clients of the old one.
 
-use hcube_archive::{ArchiveJob, Checkpoint, RestoreMode, RestoreOrder, jobs};
+use std::collections::BTreeSet;
+
+use hcube_archive::{ArchiveJob, Checkpoint, RestoreMode, RestoreOrder, StoreError, jobs};
 use hcube_broker::archive::ArchiveCommand;
 use hcube_core::archive::ArchiveCause;
-use hcube_core::ids::ClusterId;
+use hcube_core::ids::{ClusterId, NodeId};
+use hcube_log::disk::faulty::FaultyDisk;
 
 use super::cluster::{ArchivedCluster, SimLoad, settings};
+use super::damage::needed_object;
+use super::producers::ArchivedProducers;
 use crate::convergence::differences;
 use crate::invariants::history::LogHistory;
 use crate::invariants::restored::RestoredCluster;
 use crate::invariants::{check, violated};
 use crate::machine::{ARCHIVE_CONFIG, founders};
 use crate::simulation::Simulation;
-use crate::store::{StoreFaults, finish};
+use crate::store::{StoreFaults, finish, read_only};
 use crate::streams::{once_in, pick};
 
 const RESTORES: &str = "a restore succeeds";
 
 pub(super) fn after_total_loss(mut old: ArchivedCluster) -> ArchivedCluster {
     (0..old.sim.streams.archive.below(12)).for_each(|_| old.step());
-    let mut new = restore(&mut old, None);
+    let mut new = restore(&mut old, &takeover(2, None));
+    new.producers = old.producers.survive();
     check_restored(&mut new);
+    new
+}
+
+fn takeover(cluster: u128, at_ms: Option<u64>) -> RestoreOrder {
+    let mode = RestoreMode::Takeover(settings());
+    RestoreOrder {
+        cluster: ClusterId(cluster),
+        at_ms,
+        mode,
+        pinned: None,
+        skips_wait: false,
+        accepts_loss: false,
+    }
+}
+
+/// The time of an early restore point, after the clocks were right for a whole window.
+fn early_time(old: &mut ArchivedCluster) -> Option<u64> {
+    let floor = old.store().floor();
+    let store = old.sim.store.store.borrow();
+    let times: Vec<_> = store.chain.range(floor..).map(|(_, checkpoint)| checkpoint.time_ms).collect();
+    pick(&mut old.sim.streams.archive, &times[..times.len().div_ceil(2)])
+}
+
+/// Earlier checkpoints may have the times of wrong clocks.
+fn renew_window(old: &mut ArchivedCluster) {
+    let number = old.wait_for_restore_point();
+    old.wait("the floor rises", |old| old.store().floor() >= number);
+}
+
+/// Restores to early times end at any operation, or right after their takeover. The old cluster or another restore follows.
+pub(super) fn after_abandoned_restores(mut old: ArchivedCluster) -> ArchivedCluster {
+    const NAME: &str = "an abandoned restore changes nothing";
+    renew_window(&mut old);
+    old.wait("checkpoints complete", |old| old.state().is_confirmed());
+    let newest = old.store().newest().and_then(|newest| newest.newest);
+    let objects = |old: &ArchivedCluster| {
+        old.store().objects.keys().filter(|key| !key.starts_with("probes/")).cloned().collect::<Vec<_>>()
+    };
+    let before = objects(&old);
+    let at_ms = early_time(&mut old);
+    for _ in 0..10 {
+        interrupt_restore(&mut old.sim, takeover(3, at_ms));
+        check!(NAME, objects(&old) == before, "{:?}", objects(&old));
+    }
+    let mut is_fenced = false;
+    for cluster in 0..old.sim.streams.archive.below(3) {
+        let mut abandoned = restore(&mut old, &takeover(4 + u128::from(cluster), at_ms));
+        let number = abandoned.state().number;
+        while abandoned.store().newest().is_some_and(|newest| newest.number < number) {
+            abandoned.run_for(500);
+        }
+        is_fenced = true;
+        let found =
+            old.store().restore(read_only(number), &mut BTreeSet::new()).map(|(found, _)| found.point());
+        check!(NAME, found.as_ref().ok() == newest.as_ref(), "{found:?} is restored in place of {newest:?}");
+    }
+    if once_in(&mut old.sim.streams.archive, 2) {
+        let at_ms = at_ms.filter(|_| once_in(&mut old.sim.streams.archive, 2));
+        let mut new = restore(&mut old, &takeover(2, at_ms));
+        new.producers = old.producers.survive();
+        new.wait_for_restore_point();
+        new.succeed(&ArchiveCommand::Resume);
+        check_restored(&mut new);
+        return new;
+    }
+    if is_fenced {
+        old.wait("a takeover fences the old cluster", |old| old.state().is_fenced());
+        old.succeed(&ArchiveCommand::Resume);
+    }
+    old
+}
+
+/// The process ends after a random number of operations.
+fn interrupt_restore(sim: &mut Simulation, order: RestoreOrder) {
+    let now = sim.now(0);
+    let rng = &mut sim.streams.archive;
+    let mut operations = 0..rng.below(60);
+    let seed = rng.next_u64();
+    let mut store = sim.store.store.borrow_mut();
+    let mut execute = |_, operation| match operations.next() {
+        Some(_) => store.execute(1_000 * now.mono_ms, operation, StoreFaults::default(), rng),
+        None => Err(StoreError::Refused("interrupted".to_owned())),
+    };
+    if let Ok(plan) = finish(jobs::plan(ARCHIVE_CONFIG, order, seed), now, &mut execute) {
+        let genesis = plan.genesis(founders(1, 1), 1).expect("valid founders");
+        let _abandoned =
+            finish(jobs::download(ARCHIVE_CONFIG, genesis, NodeId(1), FaultyDisk::new()), now, execute);
+    }
+}
+
+/// An object of a slot is damaged. The new cluster works without its records, and writes intact restore points.
+pub(super) fn with_holes(mut old: ArchivedCluster) -> ArchivedCluster {
+    let key = needed_object(&mut old, |key| key.starts_with("shards/") && !key.starts_with("shards/0/"));
+    old.sim.store.store.borrow_mut().injure(&key, &mut old.sim.streams.archive);
+    let mut new = restore(&mut old, &RestoreOrder { accepts_loss: true, ..takeover(2, None) });
+    new.load = SimLoad::Keys;
+    new.wait_for_restore_point();
+    check!("a requested restore point can be restored", new.store().restored.is_some(), "{key} is damaged");
+    new.wait("the cluster recovers", |new| differences(&new.sim).is_empty());
+    // Damage that the chosen restore point does not need may be in older ones.
+    let number = new.wait_for_restore_point();
+    new.wait("the floor rises", |new| {
+        if new.state().is_floor_paused {
+            new.succeed(&ArchiveCommand::Resume);
+        }
+        new.store().floor() > number
+    });
     new
 }
 
 /// The old cluster seems gone, because its next checkpoint is on its way for a long time.
 pub(super) fn beside_the_old_cluster(mut old: ArchivedCluster) -> ArchivedCluster {
-    // Earlier checkpoints may have the times of wrong clocks.
-    let number = old.wait_for_restore_point();
-    old.wait("the floor rises", |old| old.store().floor() >= number);
+    renew_window(&mut old);
     old.sim.store.faults.stalls_checkpoints = true;
     old.sim.store.has_stalled = false;
     old.wait("checkpoints complete", |old| old.sim.store.has_stalled);
-    let floor = old.store().floor();
-    let times: Vec<_> = old.store().chain.range(floor..).map(|(_, checkpoint)| checkpoint.time_ms).collect();
-    let at_ms = pick(&mut old.sim.streams.archive, &times[..times.len().div_ceil(2)]);
-    let mut new = restore(&mut old, at_ms);
+    let at_ms = early_time(&mut old);
+    let mut new = restore(&mut old, &takeover(2, at_ms));
+    new.producers = old.producers.survive();
     let takeover = new.state().number;
+    let floor = new.store().floor();
+    new.wait("checkpoints complete", |new| new.state().summary.number > takeover);
     if once_in(&mut new.sim.streams.archive, 2) {
         check_fenced(&mut old);
     }
-    let floor = new.store().floor();
     new.wait_for_restore_point();
     let is_paused = new.store().floor() == floor && new.state().is_retention_paused;
     check!("a restore at a time deletes nothing", is_paused, "{:?}", new.state());
@@ -60,35 +171,20 @@ fn check_fenced(old: &mut ArchivedCluster) {
     check!(NAME, resumed == Err(ArchiveCause::Used), "its resume returns {resumed:?}");
 }
 
-/// Repeats a job on a faulty store until it succeeds.
+/// Runs a job on a store that fails a third of the requests.
 fn persist<T>(sim: &mut Simulation, job: impl Fn(u64) -> ArchiveJob<T>) -> T {
-    let faults = StoreFaults { rate: 150, ..StoreFaults::default() };
-    for _ in 0..50 {
-        let now = sim.now(0);
-        let rng = &mut sim.streams.archive;
-        let mut store = sim.store.store.borrow_mut();
-        match finish(job(rng.next_u64()), now, |now, operation| {
-            store.execute(1_000 * now.mono_ms, operation, faults, rng)
-        }) {
-            Ok(value) => return value,
-            // A late create may be that of the old cluster, or of the last attempt.
-            Err(problem) => check!(
-                RESTORES,
-                matches!(problem.cause, ArchiveCause::Unavailable | ArchiveCause::StillWritten),
-                "{problem}"
-            ),
-        }
-    }
-    violated(RESTORES, "all attempts have failed")
+    let faults = StoreFaults { rate: 333, ..StoreFaults::default() };
+    let now = sim.now(0);
+    let rng = &mut sim.streams.archive;
+    let mut store = sim.store.store.borrow_mut();
+    let result = finish(job(rng.next_u64()), now, |now, operation| {
+        store.execute(1_000 * now.mono_ms, operation, faults, rng)
+    });
+    result.unwrap_or_else(|problem| violated(RESTORES, &problem.detail))
 }
 
-fn restore(old: &mut ArchivedCluster, at_ms: Option<u64>) -> ArchivedCluster {
-    let order = |pinned| RestoreOrder {
-        cluster: ClusterId(2),
-        at_ms,
-        mode: RestoreMode::Takeover(settings()),
-        pinned,
-    };
+fn restore(old: &mut ArchivedCluster, order: &RestoreOrder) -> ArchivedCluster {
+    let order = |pinned| RestoreOrder { pinned, ..order.clone() };
     let rules = old.store().restored.as_ref().map(|newest| newest.meta.access.version);
     let plan = persist(&mut old.sim, |seed| jobs::plan(ARCHIVE_CONFIG, order(None), seed));
     for pinned in [None, Some(plan.pin)] {
@@ -115,7 +211,10 @@ fn restore(old: &mut ArchivedCluster, at_ms: Option<u64>) -> ArchivedCluster {
     }
     sim.invariants.history = Some(LogHistory::new(restored));
     (0..sim.machines.len()).for_each(|at| sim.start(at));
-    ArchivedCluster { load: SimLoad::All, ..ArchivedCluster::new(sim, old.producers.survive()) }
+    ArchivedCluster {
+        load: SimLoad::All,
+        ..ArchivedCluster::new(sim, ArchivedProducers::new(old.producers.topic.clone()))
+    }
 }
 
 /// The restored cluster works, moves its replicas, and ends all transactions.
