@@ -40,6 +40,8 @@ struct Rounds<'r> {
     notes: BTreeSet<ChainNote>,
     /// Whether damage was reported since the last checkpoint.
     has_damage: bool,
+    /// Whether sweeps fail. A change starts a round, which reports it.
+    has_failed_sweep: bool,
     /// The [`Checkpoint::floor_ms`] of the last one.
     swept_ms: Option<u64>,
     /// The monotonic time up to which the last checkpoint counts the running time.
@@ -59,6 +61,7 @@ pub(crate) async fn lead(bucket: ArchiveBucket) {
         findings: &findings,
         notes: BTreeSet::new(),
         has_damage: false,
+        has_failed_sweep: false,
         swept_ms: None,
         counted_ms: bucket.io.now().mono_ms,
         due_ms: 0,
@@ -86,6 +89,12 @@ impl Rounds<'_> {
             let Some(settings) = &state.settings else { return };
             self.bucket.sentinel.set(state.summary.number);
             if std::mem::replace(&mut interval_ms, settings.interval_ms) != settings.interval_ms {
+                self.due_ms = 0;
+            }
+            let has_failed_sweep = self.sweep.failure.borrow().is_some();
+            if std::mem::replace(&mut self.has_failed_sweep, has_failed_sweep) != has_failed_sweep
+                && self.failures == 0
+            {
                 self.due_ms = 0;
             }
             let is_requested = self.failures == 0

@@ -63,7 +63,10 @@ impl StoreFindings {
             match split_damage(ShardCatalog::load(bucket, shard, entry.manifest).await)? {
                 Ok(catalog) => {
                     let needed = catalog.objects();
-                    found.retain(|object, _| needed.contains(object));
+                    // The object of a manifest also stands for its index, which a sweep may have deleted.
+                    found.retain(|object, damage| {
+                        needed.contains(object) && damage.detail.contains(&object.key(shard))
+                    });
                 }
                 Err(damage) => found = [(entry.manifest.object, damage)].into(),
             }

@@ -75,7 +75,8 @@ pub(super) async fn check_chain(bucket: &ArchiveBucket, findings: &StoreFindings
             (oldest.number..state.summary.number).rfind(|number| numbers.binary_search(number).is_err());
         let mut reads = vec![(oldest.number, chain::read_point(bucket, oldest).await)];
         if let Some(number) = missing {
-            reads.push((number, chain::read(bucket, number).await));
+            // The listing may be wrong.
+            reads.extend(chain::read(bucket, number).await.err().map(|problem| (number, Err(problem))));
         }
         for (number, read) in reads {
             match split_damage(read)? {

@@ -22,6 +22,8 @@ use crate::tasks::Result;
 
 /// The longest wait before a failed sweep is repeated.
 const RETRY_MS_MAX: u64 = 60_000;
+/// The first wait. Each further one is twice as long.
+const RETRY_MS: u64 = 2_000;
 
 /// What the rounds share with the sweeps.
 #[derive(Default)]
@@ -37,6 +39,7 @@ pub(super) async fn run(
     SweepState { next, failure }: &SweepState,
     findings: &StoreFindings,
 ) {
+    let mut retry_ms = RETRY_MS;
     loop {
         if let Some(confirmed) = next.take() {
             let swept = sweep(bucket, &confirmed).await.map_err(|problem| ("delete old objects", problem));
@@ -49,10 +52,12 @@ pub(super) async fn run(
             problem.iter().for_each(|problem| bucket.io.warn(problem.to_string()));
             failure.replace(problem);
             if failure.borrow().is_some() {
-                bucket.io.sleep(confirmed.interval_ms.min(RETRY_MS_MAX)).await;
+                bucket.io.sleep(confirmed.interval_ms.min(retry_ms)).await;
+                retry_ms = RETRY_MS_MAX.min(2 * retry_ms);
                 next.set(next.take().or(Some(confirmed)));
                 continue;
             }
+            retry_ms = RETRY_MS;
         }
         bucket.io.next_turn().await;
     }

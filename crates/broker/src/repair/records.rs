@@ -175,7 +175,8 @@ impl RecordRepairs {
             return;
         }
         if transfer.refusals.count == transfer.senders.len() {
-            transfer.refusals.is_uncertain |= result.is_err();
+            transfer.refusals.is_uncertain |=
+                result.is_err() && !failpoints::is_enabled(Failpoint::LostAfterOneReplica);
             transfer.refusals.copies.push(if let Ok(Answer::DamagedBatch(copy)) = result {
                 copy
             } else {

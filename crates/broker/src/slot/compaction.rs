@@ -17,7 +17,10 @@ const SMALL_AFTER_MS: u64 = 600_000;
 /// The time for a decision, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecisionTime {
+    /// Without recent jumps ahead, and so perhaps as far behind as the clock of this peer.
     pub now_ms: u64,
+    /// The time of most clocks. A wait begins at this one, because the next leader may end it.
+    pub agreed_ms: u64,
     /// Nothing up to this time counts as old, because the clocks may have jumped since.
     pub keep_until_ms: u64,
 }
@@ -73,16 +76,16 @@ impl PartitionState {
         if self.has_values_of_waiting_tombstones() {
             decision.next_horizon = decision.horizon;
         } else if decision.next_horizon > decision.horizon {
-            if decision.since_ms > time.now_ms {
+            if decision.since_ms > time.agreed_ms {
                 // The clocks went back.
-                decision.since_ms = time.now_ms;
+                decision.since_ms = time.agreed_ms;
             } else if !holds_horizon && time.has_passed(decision.since_ms, rules.tombstone_ms) {
                 decision.horizon = decision.next_horizon;
             }
         }
         let candidate = compacted.min(decision.below).saturating_sub(1);
         if decision.next_horizon <= decision.horizon && candidate > decision.horizon {
-            (decision.next_horizon, decision.since_ms) = (candidate, time.now_ms);
+            (decision.next_horizon, decision.since_ms) = (candidate, time.agreed_ms);
         }
         if compacted >= decision.below {
             // No record is replaced by one that may still be aborted.
@@ -154,7 +157,7 @@ mod tests {
     }
 
     fn at(now_ms: u64) -> DecisionTime {
-        DecisionTime { now_ms, keep_until_ms: 0 }
+        DecisionTime { now_ms, agreed_ms: now_ms, keep_until_ms: 0 }
     }
 
     #[test]
@@ -174,7 +177,7 @@ mod tests {
                 "{rules:?} at {now_ms}"
             );
         }
-        let after_a_jump = DecisionTime { now_ms: 99_000, keep_until_ms: 10_000 };
+        let after_a_jump = DecisionTime { keep_until_ms: 10_000, ..at(99_000) };
         let below = |lag_min_ms| {
             partition().decide_compaction(&CompactionRules { lag_min_ms, ..RULES }, after_a_jump, false).below
         };

@@ -16,11 +16,13 @@ use crate::invariants::history::LogHistory;
 use crate::invariants::restored::RestoredCluster;
 use crate::invariants::{check, violated};
 use crate::machine::{ARCHIVE_CONFIG, founders};
+use crate::scenario::HEALING_US;
 use crate::simulation::Simulation;
 use crate::store::{StoreFaults, finish, read_only};
 use crate::streams::{once_in, pick};
 
 const RESTORES: &str = "a restore succeeds";
+const FENCES: &str = "a takeover fences the old cluster";
 
 pub(super) fn after_total_loss(mut old: ArchivedCluster) -> ArchivedCluster {
     (0..old.sim.streams.archive.below(12)).for_each(|_| old.step());
@@ -74,10 +76,7 @@ pub(super) fn after_abandoned_restores(mut old: ArchivedCluster) -> ArchivedClus
     let mut is_fenced = false;
     for cluster in 0..old.sim.streams.archive.below(3) {
         let mut abandoned = restore(&mut old, &takeover(4 + u128::from(cluster), at_ms));
-        let number = abandoned.state().number;
-        while abandoned.store().newest().is_some_and(|newest| newest.number < number) {
-            abandoned.run_for(500);
-        }
+        let number = run_until_takeover(&mut abandoned);
         is_fenced = true;
         let found =
             old.store().restore(read_only(number), &mut BTreeSet::new()).map(|(found, _)| found.point());
@@ -93,7 +92,7 @@ pub(super) fn after_abandoned_restores(mut old: ArchivedCluster) -> ArchivedClus
         return new;
     }
     if is_fenced {
-        old.wait("a takeover fences the old cluster", |old| old.state().is_fenced());
+        wait_for_fence(&mut old);
         old.succeed(&ArchiveCommand::Resume);
     }
     old
@@ -148,9 +147,9 @@ pub(super) fn beside_the_old_cluster(mut old: ArchivedCluster) -> ArchivedCluste
     new.producers = old.producers.survive();
     let takeover = new.state().number;
     let floor = new.store().floor();
-    new.wait("checkpoints complete", |new| new.state().summary.number > takeover);
     if once_in(&mut new.sim.streams.archive, 2) {
-        check_fenced(&mut old);
+        run_until_takeover(&mut new);
+        wait_for_fence(&mut old);
     }
     new.wait_for_restore_point();
     let is_paused = new.store().floor() == floor && new.state().is_retention_paused;
@@ -162,13 +161,27 @@ pub(super) fn beside_the_old_cluster(mut old: ArchivedCluster) -> ArchivedCluste
     new
 }
 
-fn check_fenced(old: &mut ArchivedCluster) {
-    const NAME: &str = "a takeover fences the old cluster";
+/// Returns the number of its checkpoint, which has no successor yet.
+fn run_until_takeover(new: &mut ArchivedCluster) -> u64 {
+    let number = new.state().number;
+    let end_us = new.sim.time_us + HEALING_US;
+    while new.store().newest().is_some_and(|newest| newest.number < number) {
+        check!(RESTORES, new.sim.time_us < end_us, "{:?}", new.state());
+        new.run_for(500);
+    }
+    number
+}
+
+fn wait_for_fence(old: &mut ArchivedCluster) {
     old.load = SimLoad::Keys;
     old.sim.store.faults.stalls_checkpoints = false;
-    old.wait(NAME, |old| old.state().is_fenced());
+    old.wait(FENCES, |old| old.state().is_fenced());
+}
+
+fn check_fenced(old: &mut ArchivedCluster) {
+    wait_for_fence(old);
     let resumed = old.command(&ArchiveCommand::Resume).map_err(|problem| problem.cause);
-    check!(NAME, resumed == Err(ArchiveCause::Used), "its resume returns {resumed:?}");
+    check!(FENCES, resumed == Err(ArchiveCause::Used), "its resume returns {resumed:?}");
 }
 
 /// Runs a job on a store that fails a third of the requests.
