@@ -8,7 +8,7 @@ use crate::command::PartitionId;
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
 use crate::request::{Answer, Error, Request, StoredBatch};
-use crate::slot::CompactionMarks;
+use crate::slot::{CompactionMarks, PartitionState};
 use crate::{Action, ReadError, ReadToken};
 
 /// Serves records to another replica that catches up.
@@ -36,10 +36,13 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         // This replica is newer than the one that sent the snapshot.
         return cx.finish(id, Err(absent));
     }
-    // Skip records that retention has deleted, or all of them if the topic is deleted.
-    let from = state.map_or(end, |state| state.log_start().max(from));
+    // Skip deleted records. A full disk may have dropped them before it has applied their deletion.
+    let kept_from = |state: &PartitionState| {
+        state.log_start().max(state.chunks().next().map_or(state.next_offset(), |chunk| chunk.first))
+    };
+    let from = state.map_or(end, |state| kept_from(state).max(from));
     if from >= end {
-        let log_start = state.map_or(0, |state| state.log_start());
+        let log_start = state.map_or(0, kept_from);
         return cx.finish(
             id,
             Ok(Answer::Pulled { from, batches: Vec::new(), high_watermark: 0, log_start, ends: None }),

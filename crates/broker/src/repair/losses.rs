@@ -28,14 +28,16 @@ pub(super) fn tick(cx: &mut Context<'_>) {
     {
         return;
     }
-    if cx.env.ticks.is_multiple_of(REPORT_TICKS) {
-        report(cx);
-    }
+
     let open = cx.replicas.slots.iter().filter(|(_, replica)| replica.slot.has_open_loss());
     for shard in
         open.map(|(shard, _)| *shard).filter(|shard| cx.replicas.is_ready_leader(*shard)).collect::<Vec<_>>()
     {
         resume(cx, shard);
+    }
+    // A report waits for its slot to resume, and would otherwise keep the call of the same loss from that.
+    if cx.env.ticks.is_multiple_of(REPORT_TICKS) {
+        report(cx);
     }
 }
 
