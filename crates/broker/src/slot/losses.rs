@@ -81,7 +81,13 @@ impl SlotStateMachine {
             continued: BTreeSet::new(),
             unowned: BTreeMap::new(),
         });
-        open.lost.offsets += lost.offsets;
+        // A recovery that was interrupted gets no larger hole, so that a second restore of the same snapshots still passes it.
+        let (before, added) = (open.lost.offsets, lost.offsets);
+        open.lost.offsets = if before.min(added) >= LostEntries::UNKNOWN_OFFSETS {
+            before.max(added)
+        } else {
+            before + added
+        };
         open.lost.ranges.extend(&lost.ranges);
         if lost.offsets > 0 {
             open.continued.clear();
