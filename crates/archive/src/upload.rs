@@ -153,6 +153,12 @@ impl PeerUpload {
         let shard = capture.shard;
         let (cut, state) = capture.take().await?;
         let mut catalog = self.catalog(shard).await?;
+        // A second copy may lack records that the old hypercube replaced after the restore point.
+        let first_index =
+            self.bucket.io.meta().archive.source.as_ref().map_or(0, |source| source.first_index);
+        if catalog.stored.is_some_and(|stored| stored.version < first_index) {
+            catalog.copies.retain(|key, _| !key.is_second);
+        }
         let mut writer = ObjectWriter::new(&self.bucket, shard, self.order.number, self.order.running_ms);
         let mut damaged = self.damaged.get(&shard).cloned().unwrap_or_default();
         if !damaged.is_empty() {

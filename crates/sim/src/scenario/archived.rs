@@ -169,7 +169,13 @@ fn heal(run: &mut ArchivedCluster) {
         run.admin.run(&mut run.sim, &targets);
         run.admin.unfinished().is_empty() && differences(&run.sim).is_empty()
     });
-    run.wait("a fence ends when the checkpoint is back", |run| !run.state().is_fenced());
+    run.wait("a fence ends when the checkpoint is back", |run| {
+        // A resume that has met the store while it seemed empty has begun a new chain.
+        if run.state().is_fenced() && run.state().number == 1 {
+            run.succeed(&ArchiveCommand::Resume);
+        }
+        !run.state().is_fenced()
+    });
     run.load = SimLoad::All;
     // A replaced floor counts as damage until the next one.
     let number = run.wait_for_restore_point();
