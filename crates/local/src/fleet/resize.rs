@@ -184,6 +184,15 @@ impl Fleet {
             Err(why) => return Ok(StepOutcome::waiting(format!("a response: {why:#}"), 1)),
         };
         let Some(member) = member_at(&members, vertex) else {
+            // The list may be from a peer whose disk went back. Only the leader knows that this one is no member.
+            let identity = self.admin()?.identity(self.ports(vertex).admin).await;
+            if let Some(node) = identity.ok().and_then(|identity| identity.node_id)
+                && let Err(error) =
+                    self.admins(None)?.call(async |admin| admin.remove(node, cluster).await).await
+                && (error.is_retriable() || error.code() == Some(Code::NotEmpty))
+            {
+                return Ok(StepOutcome::waiting(format!("peer {label} to be removed: {error}"), 1));
+            }
             self.delete_peer(vertex).await?;
             return Ok(StepOutcome::Done(ResizeStep::Removed(label)));
         };
