@@ -92,10 +92,12 @@ async fn pooled_clients_leave_a_drained_peer_before_it_refuses_them() {
     assert_eq!(remove(cube, 0, 3).await.status, 200);
     let refused = eventually("the removed peer refuses requests", async || {
         let refused = publish().await;
-        (refused.status != 200).then_some(refused)
+        assert!(must_move(&refused));
+        // A publish that is forwarded while the other peers close their links may have been stored.
+        (refused.status != 200 && refused.code() != "publish-unknown").then_some(refused)
     })
     .await;
-    assert_eq!((refused.code().as_str(), must_move(&refused)), ("not-ready", true));
+    assert_eq!(refused.code(), "not-ready");
 }
 
 #[tokio::test(flavor = "multi_thread")]
