@@ -6,17 +6,16 @@
 
 mod acls;
 mod broker_settings;
+mod client_bugs;
 mod cluster;
 mod connection;
 mod decoded_size;
 mod dispatch;
-mod early_commits;
 mod entries;
 mod error;
 mod fetch;
 mod frame;
 mod groups;
-mod librdkafka;
 mod log_dirs;
 mod login;
 mod names;

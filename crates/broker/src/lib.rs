@@ -46,7 +46,8 @@ pub use protocol::watch::{
     LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic,
 };
 pub use protocol::{
-    archive, command, compaction, coordinator, damage, frame, held, merge, recovery, request, transaction,
+    archive, command, compaction, coordinator, damage, frame, held, merge, recovery, request, stamps,
+    transaction,
 };
 pub use publish::open_batches;
 pub use queues::holes;

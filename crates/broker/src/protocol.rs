@@ -11,6 +11,7 @@ pub mod merge;
 pub(crate) mod observations;
 pub mod recovery;
 pub mod request;
+pub mod stamps;
 pub(crate) mod stored_batch;
 pub mod transaction;
 pub(crate) mod watch;

@@ -45,8 +45,6 @@ pub(crate) struct Router {
     routes: TreeRoutes,
     /// Until this time, new requests may be much older than they seem.
     backlog_until_ms: u64,
-    /// The same after a shorter pause, which only matters to transactions.
-    transaction_backlog_until_ms: u64,
 }
 
 impl Router {

@@ -245,11 +245,21 @@ pub enum Failpoint {
     ArchiveNotAsked,
     /// A compaction does not count the records that it removes from within a batch.
     HolesNotCounted,
+    /// A coordinator ignores the stamp of a join.
+    LateJoinAccepted,
+    /// A coordinator ignores the stamp of a commit or an abort.
+    LateEndAccepted,
+    /// A coordinator ignores the stamp of offsets.
+    LateOffsetsAccepted,
+    /// A participant holds offsets that were stamped in an earlier transaction.
+    LateHoldAccepted,
+    /// A participant ignores the stamp of a batch.
+    LateBatchAccepted,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 119] = [
+    pub const ALL: [Self; 124] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -369,6 +379,11 @@ impl Failpoint {
         Self::AbortedReplaced,
         Self::ArchiveNotAsked,
         Self::HolesNotCounted,
+        Self::LateJoinAccepted,
+        Self::LateEndAccepted,
+        Self::LateOffsetsAccepted,
+        Self::LateHoldAccepted,
+        Self::LateBatchAccepted,
     ];
 }
 

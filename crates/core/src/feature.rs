@@ -84,6 +84,12 @@ pub const LOSSES: u32 = 5;
 /// An upload replaces single objects of the archive, instead of their whole slot.
 pub const ARCHIVE_REPAIR: u32 = 5;
 
+/// Requests of Kafka's older protocol of transactions have stamps, which keep late ones out of the next transaction.
+pub const STAMPS: u32 = 5;
+
+/// Users share their transactional IDs.
+pub const SHARED_IDS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

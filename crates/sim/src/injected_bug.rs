@@ -77,6 +77,11 @@ impl InjectedBug {
                     | F::EndIgnoresSerial
                     | F::GrantSurvivesEnd
                     | F::ReusedSequenceAccepted
+                    | F::LateJoinAccepted
+                    | F::LateEndAccepted
+                    | F::LateOffsetsAccepted
+                    | F::LateHoldAccepted
+                    | F::LateBatchAccepted
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten
                     | F::CommitDuringPause

@@ -19,12 +19,11 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::client_bugs;
 use super::decoded_size;
-use super::early_commits::EarlyCommits;
 use super::error::Unanswered;
 use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
-use super::librdkafka;
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
 use super::redirect::ClientRedirects;
@@ -85,10 +84,9 @@ struct Shared<'c> {
     throttle: Throttle<'c>,
     producer: ProducerConnection,
     consumer: Arc<ConsumerConnection>,
-    /// Requests for a group hold this while they are served.
+    /// Requests for a group or a transaction hold this while they are served.
     turns: Arc<tokio::sync::Mutex<()>>,
     presence: Arc<ClientPresence>,
-    early_commits: EarlyCommits,
 }
 
 impl KafkaConnection {
@@ -119,7 +117,6 @@ impl KafkaConnection {
             consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),
-            early_commits: EarlyCommits::new(Arc::clone(&self.client.state)),
         };
         // The next request. Responses are sent while it waits to be admitted.
         let mut next: Option<BoxFuture<'_, io::Result<Serving>>> = None;
@@ -158,7 +155,7 @@ impl KafkaConnection {
                 frame = frames.next(&mut reader, &self.client), if reads => match frame? {
                     Some((frame, memory)) => {
                         sizes.push_back(frame.len());
-                        may_hang = librdkafka::may_hang_after(&frame, &self.client.state, may_hang);
+                        may_hang = client_bugs::may_hang_after(&frame, &self.client.state, may_hang);
                         next = Some(Box::pin(self.begin(frame, memory, shared)));
                     }
                     None => {
@@ -166,7 +163,7 @@ impl KafkaConnection {
                         is_reading = false;
                     }
                 },
-                () = librdkafka::hangs(), if may_hang && sizes.is_empty() => is_reading = false,
+                () = client_bugs::hangs(), if may_hang && sizes.is_empty() => is_reading = false,
             }
         }
         writer.shutdown().await
@@ -230,7 +227,7 @@ impl KafkaConnection {
         mut memory: Reservation,
         shared: &Shared<'_>,
     ) -> io::Result<Serving> {
-        let Shared { login, throttle, producer, consumer, turns, presence, early_commits } = shared;
+        let Shared { login, throttle, producer, consumer, turns, presence } = shared;
         let admitted = login.admit().await;
         let Session { broker, mut resources, .. } =
             admitted.map_err(|problem| self.refuse(&mut request, problem))?;
@@ -243,7 +240,7 @@ impl KafkaConnection {
             listener_port: self.listener_port,
             presence: Arc::clone(presence),
             redirects: producer.redirects.clone(),
-            early_commits: early_commits.clone(),
+            transactions: producer.transactions.clone(),
         };
         request.throttle = throttle.request_delay(&context.broker);
         let upload = match request.key {
@@ -265,7 +262,7 @@ impl KafkaConnection {
         let has_records = upload.is_some() || consumer.is_some();
         let draft =
             (!has_records).then(|| context.broker.begin_response(&self.client.limits.response_memory));
-        let turns = has_turn(request.key).then(|| Arc::clone(turns));
+        let turns = (has_turn(request.key) || is_for_transaction(request.key)).then(|| Arc::clone(turns));
         Ok(Box::pin(async move {
             let service = Arc::clone(&context.service);
             let broker = context.broker.clone();
@@ -366,6 +363,11 @@ fn has_turn(key: ApiKey) -> bool {
             | ApiKey::LeaveGroup
             | ApiKey::ConsumerGroupHeartbeat
     )
+}
+
+/// Whether a request takes its stamp from the response to the previous one.
+fn is_for_transaction(key: ApiKey) -> bool {
+    matches!(key, ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn)
 }
 
 async fn write_all(writer: &mut (impl AsyncWrite + Unpin), mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {

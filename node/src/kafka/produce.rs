@@ -9,6 +9,7 @@ use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
 use hcube_broker::request::ask;
+use hcube_broker::stamps::RequestLane;
 use hcube_broker::transaction::TransactionRef;
 use hcube_core::access::{AccessAction, Resource};
 use hcube_core::ids::ProducerId;
@@ -23,12 +24,13 @@ use kacrab_protocol::generated::{
 };
 use parking_lot::{Mutex, MutexGuard};
 
+use super::client_bugs::may_overtake_failed_batch;
 use super::error::{self, KafkaError};
-use super::librdkafka::is_librdkafka;
 use super::names::{TopicKey, existing_partition};
 use super::redirect::ClientRedirects;
 use super::request::{KafkaContext, KafkaRequest};
 use super::transactions;
+use super::transactions::per_connection::ConnectionTransactions;
 use super::validate::{parse_batch, validate};
 use crate::service::access::connection::ConnectionState;
 use crate::service::broker::{BrokerClient, topic_ref};
@@ -43,6 +45,7 @@ pub(super) struct ProducerConnection {
     opened: Instant,
     state: Arc<ConnectionState>,
     pub redirects: ClientRedirects,
+    pub transactions: ConnectionTransactions,
 }
 
 /// The batches of a request, which are on their way to their leaders.
@@ -69,6 +72,7 @@ impl Transactional<'_> {
     async fn of(
         self,
         broker: &BrokerClient,
+        connection: &ConnectionTransactions,
         topic: &Topic,
         sent: &KafkaBatch,
     ) -> Result<Option<TransactionRef>, KafkaError> {
@@ -81,7 +85,8 @@ impl Transactional<'_> {
                 "the batch of a transaction needs a transactional ID",
             )
         })?;
-        let transaction = transactions::named(broker, id, sent.producer_id, sent.producer_epoch, self.joins)?;
+        let transaction =
+            connection.named(broker, id, (sent.producer_id, sent.producer_epoch), self.joins).await?;
         broker.allow_transactions(topic).await?;
         Ok(Some(transaction))
     }
@@ -95,6 +100,7 @@ impl ProducerConnection {
             opened: Instant::now(),
             state,
             redirects,
+            transactions: ConnectionTransactions::default(),
         }
     }
 
@@ -179,7 +185,8 @@ impl ProducerConnection {
             let is_gap = ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber;
             if is_gap
                 && (batches.awaits_previous(&partition, batch)
-                    || (is_librdkafka(&connection.state) && batches.grant_retry(&partition, batch)))
+                    || (may_overtake_failed_batch(&connection.state)
+                        && batches.grant_retry(&partition, batch)))
             {
                 response = refuse_successor(index);
             }
@@ -203,14 +210,24 @@ impl ProducerConnection {
         self.redirects.check(&broker.handle.status(), topic, partition, producer.id != ProducerId::NONE)?;
         // With KIP-890, each transaction begins at sequence 0, and its producer does not expire.
         let may_begin = is_earliest && !(sent.is_transactional() && transactional.joins);
-        let transaction = transactional.of(broker, topic, &sent).await?;
+        let mut transaction = transactional.of(broker, &self.transactions, topic, &sent).await?;
+        let stamping = transaction.as_mut().and_then(|transaction| {
+            let content = (topic.id, partition, producer.sequence);
+            let stamping = self.transactions.stamp(broker, transaction, RequestLane::Batches, content)?;
+            transaction.stamp = Some(stamping.stamp);
+            Some(stamping)
+        });
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;
         announce_strays(broker, topic, partition, &batch).await?;
         let appended = self.appender.append(broker, topic, partition, batch, may_begin, transaction)?;
         let (broker, topic, has_append_times) =
             (broker.clone(), Arc::clone(topic), settings.has_append_times);
         Ok(async move {
-            match appended.await {
+            let appended = appended.await;
+            if let (Err(problem), Some(stamping)) = (&appended, stamping) {
+                stamping.failed(problem);
+            }
+            match appended {
                 Ok(Appended { ack, .. }) => PartitionProduceResponse::default()
                     .with_index(index)
                     .with_base_offset(ack.offset.cast_signed())

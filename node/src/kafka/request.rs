@@ -15,10 +15,10 @@ use kacrab_protocol::generated::{
 };
 use kacrab_protocol::version::{request_header_version, response_header_version};
 
-use super::early_commits::EarlyCommits;
 use super::frame::frame;
 use super::outcome::{KafkaOutcome, KafkaResponse};
 use super::redirect::ClientRedirects;
+use super::transactions::per_connection::ConnectionTransactions;
 use crate::service::Service;
 use crate::service::access::audit::{AuditOutcome, AuditedRequest};
 use crate::service::access::caller::Caller;
@@ -114,7 +114,7 @@ pub(super) struct KafkaContext {
     pub listener_port: Option<u16>,
     pub presence: Arc<ClientPresence>,
     pub redirects: ClientRedirects,
-    pub early_commits: EarlyCommits,
+    pub transactions: ConnectionTransactions,
 }
 
 /// Whether the client of a connection still waits for its responses.

@@ -1,10 +1,12 @@
 //! Translates the requests of transactional producers, in the older protocol and in that of KIP-890.
 
 pub(super) mod admin;
+pub(super) mod per_connection;
 
 use hcube_api::{Code, Problem};
+use hcube_broker::stamps::{RequestLane, StampedRequest};
 use hcube_broker::transaction::{
-    Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef,
+    Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange,
 };
 use hcube_core::access::AccessAction;
 use kacrab_protocol::generated::{
@@ -19,6 +21,7 @@ use super::request::KafkaContext;
 use super::{error, groups};
 use crate::service::access::caller::PUBLISH;
 use crate::service::broker::BrokerClient;
+use crate::service::error::valid_stamp;
 
 /// From these versions on, clients know the error `ProducerFenced`.
 const INIT_FENCED_VERSION: i16 = 4;
@@ -33,18 +36,6 @@ pub(super) fn isolation(broker: &BrokerClient, level: i8) -> Isolation {
         0 => Isolation::Uncommitted,
         _ => Isolation::Committed,
     }
-}
-
-/// The transaction that a request names. A negative number or epoch becomes one that no producer has.
-pub(super) fn named(
-    broker: &BrokerClient,
-    id: &KafkaString,
-    number: i64,
-    epoch: i16,
-    joins: bool,
-) -> Result<TransactionRef, Problem> {
-    let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
-    Ok(TransactionRef { id: broker.transactional_id(id.as_str(), AccessAction::Write)?, producer, joins })
 }
 
 /// Kafka reports a missing right on the ID first, then one on the group, and only then those on topics.
@@ -63,6 +54,8 @@ pub(super) fn check_rights(
 /// The error code for a request to a coordinator. After `NotCoordinator`, all clients repeat it.
 pub(super) fn code(problem: &Problem, knows_fenced: bool) -> i16 {
     let code = match problem.code {
+        // The repeat must use the same connection.
+        _ if valid_stamp(problem).is_some() => ErrorCode::ConcurrentTransactions,
         Code::Fenced if knows_fenced => ErrorCode::ProducerFenced,
         Code::Forbidden | Code::Unauthorized => ErrorCode::TransactionalIdAuthorizationFailed,
         Code::InvalidName => ErrorCode::InvalidRequest,
@@ -87,7 +80,7 @@ fn numbers(answer: Option<&TransactionAnswer>) -> (i64, i16) {
 }
 
 pub(super) async fn init(
-    KafkaContext { broker, service, .. }: &KafkaContext,
+    KafkaContext { broker, service, transactions, .. }: &KafkaContext,
     id: &KafkaString,
     request: &InitProducerIdRequestData,
     version: i16,
@@ -98,9 +91,13 @@ pub(super) async fn init(
             u32::try_from(request.transaction_timeout_ms).ok().filter(|ms| allowed_ms.contains(ms));
         let timeout_ms = timeout_ms.ok_or(i16::from(ErrorCode::InvalidTransactionTimeout))?;
         let refused = |problem| code(&problem, version >= INIT_FENCED_VERSION);
-        let TransactionRef { id, producer, .. } =
-            named(broker, id, request.producer_id, request.producer_epoch, false).map_err(refused)?;
-        let current = (request.producer_id >= 0).then_some(producer);
+        let (id, current) = if request.producer_id >= 0 {
+            let named = transactions.named(broker, id, (request.producer_id, request.producer_epoch), false);
+            named.await.map(|named| (named.id, Some(named.producer)))
+        } else {
+            broker.take_over(id.as_str(), timeout_ms).await.map(|id| (id, None))
+        }
+        .map_err(refused)?;
         broker
             .transact(&id, TransactionChange::Init { timeout_ms, current, fresh: fresh(), sequence: None })
             .await
@@ -116,18 +113,27 @@ pub(super) async fn init(
 
 /// Returns the error code.
 async fn join(
-    broker: &BrokerClient,
-    transaction: Result<TransactionRef, Problem>,
+    KafkaContext { broker, transactions, .. }: &KafkaContext,
+    id: &KafkaString,
+    producer: (i64, i16),
     mut participants: Vec<Participant>,
     version: i16,
 ) -> i16 {
     participants.sort_unstable();
     participants.dedup();
     let joined = async {
-        let TransactionRef { id, producer, .. } = transaction?;
-        broker.transact(&id, TransactionChange::Join { producer, participants }).await
+        let named = transactions.named(broker, id, producer, false).await?;
+        match transactions.stamp(broker, &named, RequestLane::Changes, &participants) {
+            Some(stamping) => {
+                stamping.send(broker, &named, StampedRequest::Join(participants)).await.map(drop)
+            }
+            None => {
+                let change = TransactionChange::Join { producer: named.producer, participants };
+                broker.transact(&named.id, change).await.map(drop)
+            }
+        }
     };
-    joined.await.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE)
+    joined.await.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |()| error::NONE)
 }
 
 /// Adds all partitions or none.
@@ -151,17 +157,9 @@ pub(super) async fn add_partitions(
             ))
         }));
     }
-    let (number, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
+    let producer = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
     let common = match found.iter().copied().collect() {
-        Ok(all) => {
-            join(
-                broker,
-                named(broker, &request.v3_and_below_transactional_id, number, epoch, false),
-                all,
-                version,
-            )
-            .await
-        }
+        Ok(all) => join(&context, &request.v3_and_below_transactional_id, producer, all, version).await,
         Err(_) => ErrorCode::OperationNotAttempted.into(),
     };
     let mut codes = found.into_iter().map(|found| found.err().unwrap_or(common));
@@ -192,9 +190,8 @@ pub(super) async fn add_offsets(
     };
     let code = match participant.await {
         Ok(participant) => {
-            let transaction =
-                named(broker, &request.transactional_id, request.producer_id, request.producer_epoch, false);
-            join(broker, transaction, vec![participant], version).await
+            let producer = (request.producer_id, request.producer_epoch);
+            join(&context, &request.transactional_id, producer, vec![participant], version).await
         }
         Err(problem) => groups::code(&problem.into()),
     };
@@ -206,18 +203,27 @@ pub(super) async fn end(
     request: EndTxnRequestData,
     version: i16,
 ) -> EndTxnResponseData {
-    let broker = &context.broker;
+    let KafkaContext { broker, transactions, .. } = &context;
+    let commits = request.committed;
+    let has_next_epoch = version >= NEXT_EPOCH_VERSION;
     let ended = async {
-        let TransactionRef { id, producer, .. } =
-            named(broker, &request.transactional_id, request.producer_id, request.producer_epoch, false)?;
-        let fresh = (version >= NEXT_EPOCH_VERSION).then(fresh);
-        broker.transact(&id, TransactionChange::Decide { producer, commits: request.committed, fresh }).await
+        let producer = (request.producer_id, request.producer_epoch);
+        let named = transactions.named(broker, &request.transactional_id, producer, has_next_epoch).await?;
+        if let Some(stamping) = transactions.stamp(broker, &named, RequestLane::Changes, commits) {
+            return stamping.send(broker, &named, StampedRequest::Decide { commits }).await.map(|_| None);
+        }
+        let change = TransactionChange::Decide {
+            producer: named.producer,
+            commits,
+            fresh: has_next_epoch.then(fresh),
+        };
+        broker.transact(&named.id, change).await.map(|answer| has_next_epoch.then_some(answer))
     };
     let result = ended.await;
-    let (number, epoch) = numbers(result.as_ref().ok().filter(|_| version >= NEXT_EPOCH_VERSION));
+    let (number, epoch) = numbers(result.as_ref().ok().and_then(Option::as_ref));
     let code = result.map_or_else(|problem| code(&problem, version >= FENCED_VERSION), |_| error::NONE);
     EndTxnResponseData::default()
-        .with_error_code(if request.committed { context.early_commits.code(code) } else { code })
+        .with_error_code(if commits && has_next_epoch { transactions.commit_code(code) } else { code })
         .with_producer_id(number)
         .with_producer_epoch(epoch)
 }

@@ -24,6 +24,13 @@ pub(crate) const TRANSACTION_STATE: &str = "transaction-state";
 /// The `reason` of damage that no replica can repair.
 pub(crate) const MESSAGES_LOST: &str = "messages-lost";
 
+const STAMP: &str = "stamp";
+
+/// The stamp for the repeat of a request that was refused for its own.
+pub(crate) fn valid_stamp(problem: &Problem) -> Option<u64> {
+    problem.extra.get(STAMP)?.as_u64()
+}
+
 /// The kind of a request, as far as the problem for an unknown outcome depends on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestKind {
@@ -83,6 +90,7 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
                 as_is(Code::Overloaded).retry_after_ms(RETRY_AFTER_MS)
             }
             TransactionError::TooManyIds | TransactionError::TooLarge => as_is(Code::LimitReached),
+            TransactionError::OldStamp(valid) => as_is(Code::Overloaded).with(STAMP, *valid),
         },
         Error::Change(refusal) => change::problem(refusal),
         Error::Damaged { partition, first, end } => {

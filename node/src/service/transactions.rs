@@ -64,13 +64,46 @@ impl BrokerClient {
         id: &TransactionalId,
         change: TransactionChange,
     ) -> Result<TransactionAnswer, Problem> {
-        if self.caller.tenant().is_some()
-            && !self.caller.is_user()
-            && !matches!(change, TransactionChange::Join { .. })
-        {
+        if self.caller.tenant().is_some() && !self.caller.is_user() && change.may_end() {
             self.check_may_end(id).await?;
         }
         Ok(self.request(ask::Transact { id: id.clone(), change }).await?.answer)
+    }
+
+    /// The ID for a new producer. One that still runs under the private ID of a user is fenced first.
+    ///
+    /// # Errors
+    /// Those of [`Self::transactional_id`] and [`Self::transact`].
+    pub async fn take_over(&self, name: &str, timeout_ms: u32) -> Result<TransactionalId, Problem> {
+        let id = self.transactional_id(name, AccessAction::Write)?;
+        let Some(private) = self.caller.private_id(&id) else { return Ok(id) };
+        if self.handle.meta().feature_level < feature::SHARED_IDS {
+            return Ok(private);
+        }
+        if self.describe_transactional_id(private.clone()).await?.0.is_some() {
+            let fresh = ProducerEpoch::first(rand::random());
+            self.transact(
+                &private,
+                TransactionChange::Init { timeout_ms, current: None, fresh, sequence: None },
+            )
+            .await?;
+        }
+        Ok(id)
+    }
+
+    /// The state of the ID with this name, as far as the client may see it.
+    ///
+    /// # Errors
+    /// Those of [`Self::transactional_id`] and [`Self::transact`].
+    pub async fn find_transactional_id(&self, name: &str) -> Result<Option<TransactionalIdState>, Problem> {
+        let id = self.transactional_id(name, AccessAction::Describe)?;
+        let private = self.caller.private_id(&id);
+        for id in [id].into_iter().chain(private) {
+            if let (Some(state), _) = self.describe_transactional_id(id.clone()).await? {
+                return Ok(self.observed(&id, state));
+            }
+        }
+        Ok(None)
     }
 
     /// Aborts the open transaction of an ID. Returns false if it has none.
@@ -122,11 +155,11 @@ impl BrokerClient {
         has_idle: bool,
     ) -> Result<(Vec<(String, TransactionalIdState)>, Vec<Slot>), Problem> {
         let meta = self.handle.meta();
-        let names = self.caller.id_names(&meta);
+        let names = self.caller.group_names(&meta);
         if !names.observes {
             self.authorize(AccessAction::Register, Resource::Cluster)?;
         }
-        let scope = &(!names.observes).then(|| names.scope.to_owned());
+        let scope = &(!names.observes && !self.caller.is_user()).then(|| names.scope.to_owned());
         slots.retain(|_| self.has_transactions());
         let list = |slot| async move {
             (slot, self.request_list(ask::ListTransactions { slot, scope: scope.clone(), has_idle }).await)
@@ -139,7 +172,7 @@ impl BrokerClient {
                 continue;
             };
             let ids = ids.into_iter().filter_map(|(id, state)| {
-                Some((names.show(&id.scope, &id.name)?, self.observed(&id, state)?))
+                Some((self.caller.shown_id(names, &id)?, self.observed(&id, state)?))
             });
             all.extend(ids.filter(|(name, _)| {
                 self.caller.transactional_id(&meta, name, AccessAction::Describe).is_ok()

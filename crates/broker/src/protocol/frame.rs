@@ -116,6 +116,8 @@ enum Section {
     Witness(Box<WitnessDetails>),
     Recovery(RecoveryReport),
     Floor((u64, u64)),
+    /// From [`feature::STAMPS`] on.
+    Stamp(u64),
 }
 
 impl Section {
@@ -228,6 +230,9 @@ impl Frame {
             {
                 sections.push(Section::Pull { isolation: pull.isolation, may_lag: pull.may_lag });
             }
+            if let Request::PublishInTransaction(publish) = request {
+                sections.extend(publish.transaction.stamp.map(Section::Stamp));
+            }
         } else if let Self::Response(ForwardedResponse { result: Ok(answer), .. }) = self {
             sections.extend(Section::of_answer(answer));
         }
@@ -244,6 +249,10 @@ impl Frame {
                 pull.isolation = isolation;
                 pull.may_lag = may_lag;
             }
+            (
+                Section::Stamp(stamp),
+                Self::Request(ForwardedRequest { request: Request::PublishInTransaction(publish), .. }),
+            ) => publish.transaction.stamp = Some(stamp),
             (section, Self::Response(ForwardedResponse { result: Ok(answer), .. })) => {
                 section.add_to(answer).ok_or(DecodeError::Invalid("section of an answer"))?
             }

@@ -12,6 +12,7 @@ use hcube_core::topic::{alias_of, slot_of};
 use serde::{Deserialize, Serialize};
 
 use crate::PartitionId;
+use crate::stamps::StampedRequest;
 
 /// Bytes in the name of a transactional ID.
 pub const ID_BYTES_MAX: usize = 1_000;
@@ -71,7 +72,7 @@ pub struct Serial {
     pub index: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Participant {
     pub partition: PartitionId,
     pub slot: Slot,
@@ -98,6 +99,33 @@ pub enum TransactionChange {
     Expire { serial: Serial, fresh: ProducerEpoch },
     /// From the leader: all participants have the outcome.
     Complete { serial: Serial },
+    /// A request of the older protocol. From [`hcube_core::feature::STAMPS`] on.
+    Stamped { producer: ProducerEpoch, stamp: u64, request: StampedRequest },
+}
+
+impl TransactionChange {
+    /// The participants that it adds, if it is a join.
+    pub fn participants(&self) -> Option<&[Participant]> {
+        match self {
+            Self::Join { participants, .. }
+            | Self::Stamped { request: StampedRequest::Join(participants), .. } => Some(participants),
+            _ => None,
+        }
+    }
+
+    /// Whether it can end an open transaction.
+    pub fn may_end(&self) -> bool {
+        self.participants().is_none()
+            && !matches!(self, Self::Stamped { request: StampedRequest::Offsets(_), .. })
+    }
+
+    pub(crate) fn commits(&self) -> bool {
+        matches!(
+            self,
+            Self::Decide { commits: true, .. }
+                | Self::Stamped { request: StampedRequest::Decide { commits: true }, .. }
+        )
+    }
 }
 
 /// A question to the coordinator.
@@ -111,6 +139,11 @@ pub enum TransactionQuery {
     /// Returns the serial of the transaction that is open or ending.
     Serial,
     Describe,
+    /// Like `Verify`, with the lowest valid stamp of a batch. From [`hcube_core::feature::STAMPS`] on.
+    VerifyStamp {
+        producer: ProducerEpoch,
+        participant: Participant,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +154,11 @@ pub enum TransactionAnswer {
     /// See [`TransactionChange::Init::sequence`].
     AlreadyCommitted,
     Nothing,
+    /// The open transaction, and the lowest stamp that is valid for the next request of this kind.
+    Stamped {
+        serial: Serial,
+        stamp: u64,
+    },
 }
 
 /// Why a request for a transaction has had no effect.
@@ -142,6 +180,9 @@ pub enum TransactionError {
         "limit reached: too many partitions or offsets in the open transactions of this client; commit more often"
     )]
     TooLarge,
+    /// Its repeat may have this stamp.
+    #[error("the request may belong to an earlier transaction; send it again")]
+    OldStamp(u64),
 }
 
 /// The transaction of a batch, as its producer names it.
@@ -151,6 +192,9 @@ pub struct TransactionRef {
     pub producer: ProducerEpoch,
     /// Whether the batch adds its partition to the transaction, as in KIP-890. Otherwise the producer has done that before.
     pub joins: bool,
+    /// In the older protocol, from [`hcube_core::feature::STAMPS`] on. It is a section of the frame.
+    #[serde(skip)]
+    pub stamp: Option<u64>,
 }
 
 /// The outcome of a transaction, for one participant.

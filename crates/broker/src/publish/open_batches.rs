@@ -4,8 +4,8 @@
 //!   producer continues after its state has expired. If its first batch fails and the second one is accepted, the first one can
 //!   never be stored. So only the earliest open batch may begin.
 //! - **Whether a gap in the sequences is temporary.** After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka takes a new epoch, in which
-//!   it may store messages twice. So a batch behind an open one gets a temporary error. When a leader changes, librdkafka can also
-//!   send a batch ahead of one that has just failed on another connection, and that code would end it. So it gets a second try.
+//!   it may store messages twice. So a batch behind an open one gets a temporary error. So does, once, the batch of a
+//!   client that may send it ahead of one that has failed on another connection.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Keeps requests for coordinators and transactions away from peers that are paused or were paused.
+//! Keeps requests for coordinators away from peers that are paused or were paused.
 
 use hcube_core::ids::{NodeId, ShardId};
 
@@ -17,8 +17,6 @@ const ATTEMPT_MS: u64 = 1_500;
 const SHORT_ATTEMPTS: u32 = 3;
 /// A peer without events for this many milliseconds was suspended.
 const SUSPENDED_MS: u64 = 3_000;
-/// After this many already, another peer may lead, and a producer may have begun its next transaction there.
-const PAUSED_MS: u64 = 1_000;
 /// Milliseconds in which a peer reads the requests that have arrived during its suspension.
 const BACKLOG_MS: u64 = 500;
 
@@ -27,38 +25,23 @@ impl Router {
         if now.mono_ms > before.mono_ms + SUSPENDED_MS {
             self.backlog_until_ms = now.mono_ms + BACKLOG_MS;
         }
-        if now.mono_ms > before.mono_ms + PAUSED_MS {
-            self.transaction_backlog_until_ms = now.mono_ms + BACKLOG_MS;
-        }
     }
 
-    /// Refuses the calls that must not reach a coordinator, its log or a transaction any more.
+    /// Refuses the calls that must not reach a coordinator or its log any more.
     pub fn check_late_call(&self, cx: &Context<'_>, shard: ShardId, call: &Call) -> Result<(), Blocked> {
         match (call.origin, &call.request) {
             (Origin::Coordinator(_), request) if is_local(request) && !cx.replicas.is_ready_leader(shard) => {
                 Err(Error::NotLeader(None).into())
             }
             // Its client may have given up, and gone on through another peer. A sender that still waits repeats it.
-            (Origin::Client(_) | Origin::Peer(..), request)
-                if cx.env.now.mono_ms < self.refused_until_ms(request) =>
-            {
+            (
+                Origin::Client(_) | Origin::Peer(..),
+                Request::Coordinate { is_read: false, .. }
+                | Request::Transact { change: TransactionChange::Init { .. }, .. },
+            ) if cx.env.now.mono_ms < self.backlog_until_ms => {
                 Err(if call.is_forwarded() { Error::NotLeader(None) } else { Error::Overloaded }.into())
             }
             _ => Ok(()),
-        }
-    }
-
-    fn refused_until_ms(&self, request: &Request) -> u64 {
-        match request {
-            // Without KIP-890, these do not tell one transaction of their producer from the next.
-            Request::PublishInTransaction(publish) if !publish.transaction.joins => {
-                self.transaction_backlog_until_ms
-            }
-            Request::Transact { change: TransactionChange::Decide { fresh: None, .. }, .. } => {
-                self.transaction_backlog_until_ms
-            }
-            Request::Coordinate { is_read: false, .. } | Request::Transact { .. } => self.backlog_until_ms,
-            _ => 0,
         }
     }
 

@@ -78,7 +78,8 @@ impl SlotStateMachine {
             (id, offsets, state.producers(), groups, state.compaction().decision, state.open_transactions())
         });
         let slot = (self.closed_version, self.conf_version, self.timestamp_ms, self.correction, &self.loss);
-        let state = (slot, &self.publishers, &self.transactional_ids, partitions.collect::<Vec<_>>());
+        let ids = (&self.transactional_ids, self.transactional_ids.stamps());
+        let state = (slot, &self.publishers, ids, partitions.collect::<Vec<_>>());
         postcard::to_extend(&state, Vec::new()).expect("a slot state can be encoded")
     }
 }

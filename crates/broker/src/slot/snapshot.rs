@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::open_transactions::PartitionTransactions;
 use super::{CompactionState, OpenLoss, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::command::PartitionId;
+use crate::stamps::ValidStamps;
 
 const FORMAT: u8 = 4;
 /// Written only if there is a correction, and thus only from [`hcube_core::feature::TIME_CORRECTIONS`] on.
@@ -38,6 +39,8 @@ enum Section {
     History(ShardHistory),
     /// From [`hcube_core::feature::LOSSES`] on.
     Loss(OpenLoss),
+    /// Behind the IDs, and in their order. From [`hcube_core::feature::STAMPS`] on.
+    Stamps(Vec<ValidStamps>),
 }
 
 impl SlotStateMachine {
@@ -64,6 +67,7 @@ impl SlotStateMachine {
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
         }
+        sections.extend(self.transactional_ids.stamps().map(Section::Stamps));
         sections.extend((!self.history.is_empty()).then(|| Section::History(self.history.clone())));
         sections.extend(self.loss.clone().map(Section::Loss));
         let start = if sections.is_empty() {
@@ -128,6 +132,7 @@ impl SlotStateMachine {
                     progress.ok_or(unknown)?.set_failure_times(times);
                 }
                 Section::TransactionalIds(ids) => slot.transactional_ids = ids,
+                Section::Stamps(stamps) => slot.transactional_ids.set_stamps(stamps),
                 Section::History(history) => slot.history = history,
                 Section::Loss(loss) => slot.loss = Some(loss),
             }

@@ -6,6 +6,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::rng::Rng;
 use serde::{Deserialize, Serialize};
 
+use crate::stamps::{StampedRequest, ValidStamps};
 use crate::transaction::{
     EPOCH_MAX, Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionError,
     TransactionQuery, TransactionalId,
@@ -55,6 +56,9 @@ pub struct TransactionalIdState {
     committed_sequence: Option<u64>,
     /// Milliseconds since 1970.
     used_ms: u64,
+    /// A section of the snapshot.
+    #[serde(skip)]
+    stamps: ValidStamps,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -99,6 +103,7 @@ impl TransactionalIdState {
         let producer =
             if old.epoch < EPOCH_MAX { ProducerEpoch { epoch: old.epoch + 1, ..old } } else { fresh };
         self.previous = Some(std::mem::replace(&mut self.current, Instance { producer, committed: None }));
+        self.stamps = ValidStamps::default();
     }
 
     fn check_producer(&self, producer: ProducerEpoch) -> Result<(), TransactionError> {
@@ -130,7 +135,7 @@ impl TransactionalIdState {
             }
             TransactionChange::Join { producer, ref participants } => {
                 self.check_producer(producer)?;
-                return self.join(participants, next_serial, time_ms);
+                return self.join(participants, next_serial, time_ms).map(TransactionAnswer::Serial);
             }
             TransactionChange::Decide { producer, commits, fresh } => self.end(producer, commits, fresh)?,
             TransactionChange::Expire { serial: expired, fresh } => {
@@ -144,11 +149,78 @@ impl TransactionalIdState {
             TransactionChange::Complete { serial: complete } => {
                 self.transaction.take_if(|transaction| transaction.serial == complete);
             }
+            TransactionChange::Stamped { producer, stamp, ref request } => {
+                return self.apply_stamped(producer, stamp, request, next_serial, time_ms);
+            }
         }
         Ok(TransactionAnswer::Producer(self.current.producer))
     }
 
-    fn join(&mut self, participants: &[Participant], serial: Serial, began_ms: u64) -> TransactionResult {
+    /// `entry` is the log entry of the request. Its index becomes the lowest valid stamp.
+    fn apply_stamped(
+        &mut self,
+        producer: ProducerEpoch,
+        stamp: u64,
+        request: &StampedRequest,
+        entry: Serial,
+        time_ms: u64,
+    ) -> TransactionResult {
+        let check = |valid: u64, bug| {
+            let is_valid = stamp >= valid || failpoints::is_enabled(bug);
+            if is_valid { Ok(()) } else { Err(TransactionError::OldStamp(valid)) }
+        };
+        let serial = match *request {
+            StampedRequest::Join(ref participants) => {
+                self.check_producer(producer)?;
+                check(self.stamps.changes, Failpoint::LateJoinAccepted)?;
+                let serial = self.join(participants, entry, time_ms)?;
+                self.stamps.changes = entry.index;
+                serial
+            }
+            StampedRequest::Offsets(ref participant) => {
+                let serial = self.verify(producer, participant)?;
+                check(self.stamps.offsets, Failpoint::LateOffsetsAccepted)?;
+                self.stamps.offsets = entry.index;
+                serial
+            }
+            StampedRequest::Decide { commits } => {
+                let Some(serial) =
+                    self.open().filter(|open| open.producer == producer).map(|open| open.serial)
+                else {
+                    // It only repeats an outcome.
+                    self.end(producer, commits, None)?;
+                    return Ok(TransactionAnswer::Producer(self.current.producer));
+                };
+                check(self.stamps.changes, Failpoint::LateEndAccepted)?;
+                self.end(producer, commits, None)?;
+                self.stamps.changes = entry.index;
+                if !commits {
+                    self.stamps.offsets = entry.index;
+                    self.stamps.batches = entry.index;
+                }
+                serial
+            }
+        };
+        Ok(TransactionAnswer::Stamped { serial, stamp: entry.index })
+    }
+
+    fn open(&self) -> Option<&CoordinatedTransaction> {
+        self.transaction.as_ref().filter(|transaction| transaction.commits.is_none())
+    }
+
+    /// The serial of the open transaction, if it has this producer and this participant.
+    fn verify(&self, producer: ProducerEpoch, participant: &Participant) -> Result<Serial, TransactionError> {
+        self.check_producer(producer)?;
+        let open = self.open().filter(|open| open.participants.contains(participant));
+        open.map(|open| open.serial).ok_or(TransactionError::InvalidState)
+    }
+
+    fn join(
+        &mut self,
+        participants: &[Participant],
+        serial: Serial,
+        began_ms: u64,
+    ) -> Result<Serial, TransactionError> {
         if self.is_ending() {
             return Err(TransactionError::Busy);
         }
@@ -165,7 +237,7 @@ impl TransactionalIdState {
             commits: None,
         });
         open.participants.extend(participants);
-        Ok(TransactionAnswer::Serial(open.serial))
+        Ok(open.serial)
     }
 
     /// A repeated request succeeds if it asks for the outcome that is stored.
@@ -228,6 +300,7 @@ impl TransactionalIds {
             sequence,
             committed_sequence: None,
             used_ms: time_ms.unwrap_or_default(),
+            stamps: ValidStamps::default(),
         };
         self.0.insert(id.clone(), state);
         Ok(TransactionAnswer::Producer(fresh))
@@ -235,15 +308,21 @@ impl TransactionalIds {
 
     /// Answers a question other than [`TransactionQuery::Describe`].
     pub(crate) fn answer(&self, id: &TransactionalId, query: &TransactionQuery) -> TransactionResult {
-        let transaction = self.get(id).and_then(|state| state.transaction.as_ref());
-        let TransactionQuery::Verify { producer, participant } = query else {
-            return Ok(
-                transaction.map_or(TransactionAnswer::Nothing, |one| TransactionAnswer::Serial(one.serial))
-            );
-        };
-        self.get(id).ok_or(TransactionError::UnknownId)?.check_producer(*producer)?;
-        let open = transaction.filter(|one| one.commits.is_none() && one.participants.contains(participant));
-        open.map(|open| TransactionAnswer::Serial(open.serial)).ok_or(TransactionError::InvalidState)
+        let state = self.get(id).ok_or(TransactionError::UnknownId);
+        match query {
+            TransactionQuery::Verify { producer, participant } => {
+                state?.verify(*producer, participant).map(TransactionAnswer::Serial)
+            }
+            TransactionQuery::VerifyStamp { producer, participant } => {
+                let serial = state?.verify(*producer, participant)?;
+                Ok(TransactionAnswer::Stamped { serial, stamp: state?.stamps.batches })
+            }
+            TransactionQuery::Serial | TransactionQuery::Describe => {
+                let transaction = state.ok().and_then(|state| state.transaction.as_ref());
+                Ok(transaction
+                    .map_or(TransactionAnswer::Nothing, |one| TransactionAnswer::Serial(one.serial)))
+            }
+        }
     }
 
     /// Aborts the open transactions of a restored state, and fences all producers. Those may have any later epoch already.
@@ -257,7 +336,18 @@ impl TransactionalIds {
                 state.current = Instance { producer, committed: None };
             }
             state.previous = None;
+            state.stamps = ValidStamps::default();
         }
+    }
+
+    /// The stamps of all IDs in their order, or nothing if none has any.
+    pub(super) fn stamps(&self) -> Option<Vec<ValidStamps>> {
+        let all = self.0.values().map(|state| state.stamps);
+        all.clone().any(|stamps| stamps != ValidStamps::default()).then(|| all.collect())
+    }
+
+    pub(super) fn set_stamps(&mut self, all: Vec<ValidStamps>) {
+        self.0.values_mut().zip(all).for_each(|(state, stamps)| state.stamps = stamps);
     }
 
     pub(super) fn forget_idle(&mut self, tenant: Option<&str>, before_ms: u64) {
@@ -322,8 +412,7 @@ impl TransactionalIds {
     pub(super) fn added_bytes(&self, id: &TransactionalId, change: &TransactionChange) -> usize {
         match change {
             TransactionChange::Init { .. } if !self.0.contains_key(id) => ID_BYTES + id.bytes(),
-            TransactionChange::Join { participants, .. } => PARTICIPANT_BYTES * participants.len(),
-            _ => 0,
+            _ => PARTICIPANT_BYTES * change.participants().map_or(0, <[_]>::len),
         }
     }
 }

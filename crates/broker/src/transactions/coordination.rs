@@ -101,21 +101,17 @@ impl Coordination {
             ids.get(id).is_some_and(TransactionalIdState::is_ending)
                 && !self.progress.get(&(shard, id.clone())).is_some_and(TransactionProgress::is_completing)
         };
+        let joins = change.participants().is_some();
+        let needs_time = joins || matches!(change, TransactionChange::Init { .. });
         match change {
-            TransactionChange::Decide { commits: true, .. }
-                if ids.get(id).is_some_and(|state| self.is_paused(cx, state)) =>
-            {
+            _ if change.commits() && ids.get(id).is_some_and(|state| self.is_paused(cx, state)) => {
                 return Err(Blocked::Park);
             }
-            TransactionChange::Join { .. } if is_ending() => return Err(Blocked::Park),
+            _ if joins && is_ending() => return Err(Blocked::Park),
             // With a wrong time, the transaction or its ID would expire early.
-            TransactionChange::Join { .. } | TransactionChange::Init { .. }
-                if cx.replicas.time_ms(cx.env, shard).is_none() =>
-            {
-                return Err(Blocked::Park);
-            }
+            _ if needs_time && cx.replicas.time_ms(cx.env, shard).is_none() => return Err(Blocked::Park),
             // Transactions can still end.
-            TransactionChange::Join { .. } if cx.env.disk_full => return Err(Error::DiskFull.into()),
+            _ if joins && cx.env.disk_full => return Err(Error::DiskFull.into()),
             TransactionChange::Init { .. } if cx.env.disk_full && ids.get(id).is_none() => {
                 return Err(Error::DiskFull.into());
             }

@@ -44,6 +44,8 @@ struct JoinGrant {
     since_ms: u64,
     /// `None` until the coordinator has answered.
     serial: Option<Serial>,
+    /// The lowest valid stamp of a batch, if the coordinator was asked for it.
+    valid_stamp: Option<u64>,
 }
 
 /// The transaction that has held the readers of a partition back for longest.
@@ -148,7 +150,42 @@ impl Participation {
         Ok(joining)
     }
 
+    /// Whether a batch may be added to its transaction, and has a stamp that is valid there.
     fn joining(
+        &self,
+        cx: &Context<'_>,
+        shard: ShardId,
+        partition: PartitionId,
+        transaction: &TransactionRef,
+        writer: ProducerId,
+    ) -> Result<Joining, Blocked> {
+        let joining = self.membership(cx, shard, partition, transaction, writer)?;
+        let (&(Joining::Member(Some(serial)) | Joining::Begins(TransactionHead { serial, .. })), Some(stamp)) =
+            (&joining, transaction.stamp)
+        else {
+            return Ok(joining);
+        };
+        if writer == ProducerId::NONE {
+            // The coordinator has stamped the offsets, within their transaction.
+            let is_valid = stamp > serial.index || failpoints::is_enabled(Failpoint::LateHoldAccepted);
+            return if is_valid { Ok(joining) } else { refused(TransactionError::InvalidState) };
+        }
+        // A leader that has not begun the transaction also needs a grant.
+        let grant = self.grants.get(&(shard, partition, transaction.id.clone()));
+        match grant.map(|grant| (grant.serial, grant.valid_stamp)) {
+            None | Some((Some(_), None)) => Ok(Joining::Unknown),
+            // The grant is on its way, or the coordinator has lost the open transaction.
+            Some((granted, _)) if granted != Some(serial) => Err(Blocked::Park),
+            Some((_, Some(valid)))
+                if stamp < valid && !failpoints::is_enabled(Failpoint::LateBatchAccepted) =>
+            {
+                refused(TransactionError::OldStamp(valid))
+            }
+            Some(_) => Ok(joining),
+        }
+    }
+
+    fn membership(
         &self,
         cx: &Context<'_>,
         shard: ShardId,
@@ -244,18 +281,21 @@ impl Participation {
             unreachable!("only batches in a slot join")
         };
         let participant = Participant { partition: (publish.topic.id, publish.partition), slot };
-        let TransactionRef { id, producer, joins } = publish.transaction.clone();
+        let TransactionRef { id, producer, joins, stamp } = publish.transaction.clone();
         let key = (shard, participant.partition, id.clone());
         let request = if joins {
             Request::Transact {
                 id,
                 change: TransactionChange::Join { producer, participants: vec![participant] },
             }
+        } else if stamp.is_some() {
+            Request::QueryTransaction { id, query: TransactionQuery::VerifyStamp { producer, participant } }
         } else {
             Request::QueryTransaction { id, query: TransactionQuery::Verify { producer, participant } }
         };
         let join_call = cx.calls.new_id();
-        let grant = JoinGrant { producer, join_call, since_ms: cx.env.now.mono_ms, serial: None };
+        let grant =
+            JoinGrant { producer, join_call, since_ms: cx.env.now.mono_ms, serial: None, valid_stamp: None };
         self.grants.insert(key.clone(), grant);
         cx.park(call);
         self.questions.insert(join_call, Question::Join(key, call));
@@ -275,6 +315,10 @@ impl Participation {
         let Some(grant) = grants.get_mut(key).filter(|grant| grant.join_call == join_call) else { return };
         match result {
             Ok(Answer::Transaction(TransactionAnswer::Serial(serial))) => grant.serial = Some(serial),
+            Ok(Answer::Transaction(TransactionAnswer::Stamped { serial, stamp })) => {
+                grant.serial = Some(serial);
+                grant.valid_stamp = Some(stamp);
+            }
             Err(error) if !error.is_transient() || error == Error::DiskFull => {
                 grants.remove(key);
                 if cx.calls.get(call).is_some_and(|call| call.state == CallState::Parked) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_broker::held::ChangedOffsets;
 use hcube_broker::request::{TopicRef, TransactionalPublish};
+use hcube_broker::stamps::{ConnectionStamps, RequestLane, StampKey, StampedRequest};
 use hcube_broker::transaction::{
     EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
     TransactionRef, TransactionalId,
@@ -43,6 +44,13 @@ pub(crate) struct Starts {
     latest: u64,
 }
 
+impl Starts {
+    /// Counts a further copy of a start. It fences the producer that has the ID when it arrives.
+    pub fn add_copy(&mut self) {
+        self.sent += 1;
+    }
+}
+
 impl LedgerContext<'_> {
     /// A few records of a transaction.
     pub fn records(&mut self, transaction: usize) -> Vec<Record> {
@@ -52,6 +60,13 @@ impl LedgerContext<'_> {
             value: format!("{transaction:0$}", usize::try_from(rng.below(100)).expect("small")).into(),
         };
         (0..=self.rng.below(2)).map(|_| record(self.rng)).collect()
+    }
+
+    fn participant(&self, partition: u16) -> Participant {
+        Participant {
+            partition: (self.topic.id, partition),
+            slot: slot_of(&self.topic.name, partition, self.slots),
+        }
     }
 
     /// Its epochs end soon.
@@ -64,6 +79,8 @@ impl LedgerContext<'_> {
 enum ProducerStep {
     Init,
     Join(u16),
+    /// The first part of a write of held records in the older protocol.
+    Offsets(Vec<Record>),
     Write(u16, Vec<Record>),
     /// A write whose response is not awaited.
     GiveUp(u16, Vec<Record>),
@@ -93,7 +110,12 @@ pub(crate) struct SimTransactor {
     forgotten: BTreeSet<u16>,
     transaction: usize,
     steps: VecDeque<ProducerStep>,
-    attempts: u32,
+    /// What the peers at the other end of its connections remember.
+    connections: BTreeMap<RequestLane, ConnectionStamps>,
+    /// The request in flight, if it has a stamp.
+    stamped: Option<(RequestLane, StampKey)>,
+    /// The stamp for the held records that follow.
+    hold_stamp: u64,
     pub is_fenced: bool,
 }
 
@@ -109,7 +131,9 @@ impl SimTransactor {
             forgotten: BTreeSet::new(),
             transaction: 0,
             steps: [ProducerStep::Init].into(),
-            attempts: 0,
+            connections: BTreeMap::new(),
+            stamped: None,
+            hold_stamp: 0,
             is_fenced: false,
         }
     }
@@ -122,9 +146,11 @@ impl SimTransactor {
             let partition = u16::try_from(context.rng.below(u64::from(HELD_PARTITION) + 1)).expect("small");
             self.steps.extend((!self.is_modern).then_some(ProducerStep::Join(partition)));
             let records = context.records(self.transaction);
-            if once_in(context.rng, 15) {
-                let end =
-                    if self.is_modern { ProducerStep::End { commits: false } } else { ProducerStep::Init };
+            let has_offsets = !self.is_modern && partition == HELD_PARTITION;
+            self.steps.extend(has_offsets.then(|| ProducerStep::Offsets(records.clone())));
+            if once_in(context.rng, if self.is_modern { 15 } else { 8 }) {
+                let aborts = self.is_modern || !once_in(context.rng, 4);
+                let end = if aborts { ProducerStep::End { commits: false } } else { ProducerStep::Init };
                 return self.steps.extend([ProducerStep::GiveUp(partition, records), end]);
             }
             if !self.is_modern && partition != HELD_PARTITION && once_in(context.rng, 15) {
@@ -145,7 +171,7 @@ impl SimTransactor {
         if self.steps.is_empty() {
             self.plan(context);
         }
-        self.attempts += 1;
+        self.stamped = None;
         let step = self.steps.front()?.clone();
         let change = match (step, self.producer) {
             (ProducerStep::Init, current) | (_, current @ None) => {
@@ -162,11 +188,10 @@ impl SimTransactor {
                 }
             }
             (ProducerStep::Join(partition), Some(producer)) => {
-                let slot = slot_of(&context.topic.name, partition, context.slots);
-                TransactionChange::Join {
-                    producer,
-                    participants: vec![Participant { partition: (context.topic.id, partition), slot }],
-                }
+                self.stamp(producer, StampedRequest::Join(vec![context.participant(partition)]))
+            }
+            (ProducerStep::Offsets(_), Some(producer)) => {
+                self.stamp(producer, StampedRequest::Offsets(context.participant(HELD_PARTITION)))
             }
             (
                 ProducerStep::Write(partition, records) | ProducerStep::Forget(partition, records),
@@ -175,36 +200,75 @@ impl SimTransactor {
                 return Some((self.write(context, producer, partition, &records), true));
             }
             (ProducerStep::GiveUp(partition, records), Some(producer)) => {
-                self.next_step();
-                return Some((self.write(context, producer, partition, &records), false));
+                self.steps.pop_front();
+                let request = self.write(context, producer, partition, &records);
+                // It may be stored. The rest of its connection would follow it.
+                self.forgotten.insert(partition);
+                self.reconnect();
+                return Some((request, false));
             }
             (ProducerStep::Sleep { until_us }, _) => {
                 if context.now_us >= until_us {
-                    self.next_step();
+                    self.steps.pop_front();
                 }
                 return None;
             }
             (ProducerStep::End { commits }, Some(producer)) => {
                 let is_replaced = context.starts.latest > self.start.1;
                 context.ledger.transactions[self.transaction].may_commit |= commits && !is_replaced;
-                TransactionChange::Decide {
-                    producer,
-                    commits,
-                    fresh: self.is_modern.then(|| context.fresh()),
+                if self.is_modern {
+                    TransactionChange::Decide { producer, commits, fresh: Some(context.fresh()) }
+                } else {
+                    self.stamp(producer, StampedRequest::Decide { commits })
                 }
             }
         };
         Some((Request::Transact { id: self.id.clone(), change }, true))
     }
 
+    fn stamp(&mut self, producer: ProducerEpoch, request: StampedRequest) -> TransactionChange {
+        let is_offsets = matches!(request, StampedRequest::Offsets(_));
+        let lane = if is_offsets { RequestLane::Offsets } else { RequestLane::Changes };
+        let stamp = self.arrived(lane, StampKey::new(producer, lane, &request));
+        TransactionChange::Stamped { producer, stamp, request }
+    }
+
+    fn arrived(&mut self, lane: RequestLane, key: StampKey) -> u64 {
+        self.stamped = Some((lane, key));
+        self.connections.entry(lane).or_default().arrived(key)
+    }
+
+    /// Closes the connection of the last request. Its repeat takes a new one.
+    fn reconnect(&mut self) {
+        if let Some((lane, _)) = self.stamped.take() {
+            self.connections.remove(&lane);
+        }
+    }
+
+    /// Takes the last request out of the network, which delivers it later. Returns the held records that its peer then sends.
+    pub fn lose_request(&mut self, context: &mut LedgerContext<'_>) -> Option<Request> {
+        self.reconnect();
+        let (Some(ProducerStep::Offsets(records)), Some(producer)) =
+            (self.steps.front().cloned(), self.producer)
+        else {
+            return None;
+        };
+        let held = self.write(context, producer, HELD_PARTITION, &records);
+        if once_in(context.rng, 3) {
+            self.steps = [ProducerStep::End { commits: false }].into();
+        }
+        Some(held)
+    }
+
     fn write(
-        &self,
+        &mut self,
         context: &LedgerContext<'_>,
         producer: ProducerEpoch,
         partition: u16,
         records: &[Record],
     ) -> Request {
         let is_held = partition == HELD_PARTITION;
+        let mut stamp = self.hold_stamp;
         let batch = if is_held {
             // All transactions also commit the same offset of one group.
             let mut offset = Record { key: Some("group".into()), ..records[0].clone() };
@@ -219,9 +283,13 @@ impl SimTransactor {
                 epoch: producer.epoch.into(),
                 sequence,
             };
+            let content = (partition, sequence);
+            stamp =
+                self.arrived(RequestLane::Batches, StampKey::new(producer, RequestLane::Batches, content));
             encode(writer, records, !self.is_modern, feature::NEWEST)
         };
-        let transaction = TransactionRef { id: self.id.clone(), producer, joins: self.is_modern };
+        let stamp = (!self.is_modern).then_some(stamp);
+        let transaction = TransactionRef { id: self.id.clone(), producer, joins: self.is_modern, stamp };
         Request::PublishInTransaction(Box::new(TransactionalPublish {
             topic: context.topic.clone(),
             partition,
@@ -229,11 +297,6 @@ impl SimTransactor {
             transaction,
             is_held,
         }))
-    }
-
-    fn next_step(&mut self) {
-        self.steps.pop_front();
-        self.attempts = 0;
     }
 
     fn set_producer(&mut self, producer: ProducerEpoch) {
@@ -245,17 +308,24 @@ impl SimTransactor {
 
     pub fn handle_result(&mut self, context: &mut LedgerContext<'_>, result: Result<Answer, Error>) {
         let Some(step) = self.steps.front().cloned() else { return };
+        if let Some((lane, key)) = self.stamped {
+            let connection = self.connections.entry(lane).or_default();
+            match result {
+                Ok(Answer::Transaction(TransactionAnswer::Stamped { stamp, .. })) => {
+                    connection.accepted(key, stamp)
+                }
+                Err(Error::Transaction(TransactionError::OldStamp(stamp))) => {
+                    return connection.refused(key, stamp);
+                }
+                _ => {}
+            }
+        }
         let answer = match result {
             Ok(answer) => answer,
             Err(error) if error.is_transient() || error == Error::StateFull => return,
             Err(error) => return self.handle_refusal(context, &step, &error),
         };
-        // In the older protocol, a late end or held batch would reach the next transaction. Only a new epoch prevents that.
-        let is_dangerous = matches!(step, ProducerStep::End { .. } | ProducerStep::Write(HELD_PARTITION, _));
-        if is_dangerous && self.attempts > 1 && !self.is_modern {
-            self.steps.push_back(ProducerStep::Init);
-        }
-        self.next_step();
+        self.steps.pop_front();
         let transaction = context.ledger.transactions.get_mut(self.transaction);
         match (step, answer, transaction) {
             (ProducerStep::Init, Answer::Transaction(TransactionAnswer::Producer(producer)), _) => {
@@ -266,9 +336,12 @@ impl SimTransactor {
                 }
                 self.set_producer(producer);
             }
+            (ProducerStep::Offsets(_), Answer::Transaction(TransactionAnswer::Stamped { stamp, .. }), _) => {
+                self.hold_stamp = stamp;
+            }
             (
                 ProducerStep::Join(_),
-                Answer::Transaction(TransactionAnswer::Serial(serial)),
+                Answer::Transaction(TransactionAnswer::Stamped { serial, .. }),
                 Some(transaction),
             ) => {
                 transaction.serials.get_or_insert_default().insert(serial);
@@ -289,13 +362,9 @@ impl SimTransactor {
             (ProducerStep::Forget(partition, _), Answer::Published { .. }, _) => {
                 self.forgotten.insert(partition);
             }
-            (
-                ProducerStep::End { commits },
-                Answer::Transaction(TransactionAnswer::Producer(next)),
-                Some(transaction),
-            ) => {
+            (ProducerStep::End { commits }, Answer::Transaction(answer), Some(transaction)) => {
                 transaction.reported = Some(commits);
-                if self.is_modern {
+                if let (TransactionAnswer::Producer(next), true) = (answer, self.is_modern) {
                     self.set_producer(next);
                 }
             }
@@ -328,6 +397,6 @@ impl SimTransactor {
             }
             _ => {}
         }
-        (self.steps, self.attempts) = ([ProducerStep::Init].into(), 0);
+        self.steps = [ProducerStep::Init].into();
     }
 }

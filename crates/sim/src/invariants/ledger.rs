@@ -106,6 +106,11 @@ impl Ledger {
         let held: Vec<_> =
             records.iter().filter_map(|(_, record)| Some(ChangedOffsets::of(record)?.held_index)).collect();
         check!("the later offset wins", held.is_sorted_by(|a, b| a < b), "offsets were held at {held:?}");
+        let mut latest = BTreeMap::new();
+        for number in records.iter().map(|(_, record)| number_of(record)) {
+            let before = latest.insert(self.transactions[number].producer, number);
+            check!("the later offset wins", before <= Some(number), "{number} is held behind {before:?}");
+        }
         let found: BTreeSet<usize> = records.iter().map(|(_, record)| number_of(record)).collect();
         let is_lost = |(number, one): &(usize, &Attempted)| {
             one.has_held && self.is_committed(one) && !found.contains(number)

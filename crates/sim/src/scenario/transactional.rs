@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hcube_broker::request::{Pull, StartPosition, TopicRef};
 use hcube_broker::slot::SlotStateMachine;
-use hcube_broker::transaction::{Isolation, TransactionChange};
-use hcube_broker::{Answer, Error, Request};
+use hcube_broker::transaction::{Isolation, TransactionAnswer, TransactionChange};
+use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_core::ids::{NodeId, ProducerId, ShardId, Slot};
 use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::record::{Batch, BatchProducer, Record};
@@ -66,8 +66,9 @@ struct TransactionalRun {
     clients: Vec<LedgerClient>,
     starts: [Starts; IDS],
     requests: ClientRequests,
-    /// Copies of requests, by the time at which they arrive.
-    delayed: BTreeMap<u64, Request>,
+    /// Requests by the time at which they arrive, each with the held records that follow its response.
+    delayed: BTreeMap<u64, (Request, Option<Request>)>,
+    late_holds: BTreeMap<RequestId, Request>,
     ledger: Ledger,
     is_healing: bool,
 }
@@ -107,6 +108,7 @@ impl TransactionalRun {
             starts: Default::default(),
             requests: ClientRequests::new(TIMEOUT_MS),
             delayed: BTreeMap::new(),
+            late_holds: BTreeMap::new(),
             ledger: Ledger::default(),
             is_healing: false,
         }
@@ -128,9 +130,10 @@ impl TransactionalRun {
         for number in self.requests.idle_clients(self.clients.len(), now_us) {
             self.send(number, targets);
         }
-        for (_, request) in self.delayed.extract_if(..=now_us, |_, _| true) {
+        for (_, (request, held)) in self.delayed.extract_if(..=now_us, |_, _| true) {
             if let Some(at) = pick(&mut self.sim.streams.clients, targets) {
-                self.sim.send_request(at, request, TIMEOUT_MS);
+                let id = self.sim.send_request(at, request, TIMEOUT_MS);
+                self.late_holds.extend(held.map(|held| (id, held)));
             }
         }
     }
@@ -139,24 +142,29 @@ impl TransactionalRun {
         let is_healing = self.is_healing;
         let (client, mut context) = self.client(number);
         let Some(at) = pick(context.rng, targets) else { return };
-        let mut may_be_late = false;
+        let mut late = None;
         let request = match client {
             // In the end, all producers vanish.
             LedgerClient::Transactor(_, producer) if producer.is_fenced || is_healing => return,
             LedgerClient::Transactor(_, producer) => {
                 let Some((request, is_awaited)) = producer.request(&mut context) else { return };
-                may_be_late = match &request {
-                    Request::Transact { change, .. } => {
-                        producer.is_modern && !matches!(change, TransactionChange::Init { .. })
-                    }
-                    Request::PublishInTransaction(publish) => producer.is_modern || !publish.is_held,
-                    _ => false,
-                };
-                if !is_awaited {
-                    let due_us = context.now_us + context.rng.below(200_000);
-                    self.delayed.insert(due_us, request);
+                let delay_us = if once_in(context.rng, 2) { 200_000 } else { 1_000_000 };
+                let due_us = context.now_us + context.rng.below(delay_us);
+                let is_late = !is_awaited || once_in(context.rng, 8);
+                let is_start = matches!(
+                    request,
+                    Request::Transact { change: TransactionChange::Init { current: None, .. }, .. }
+                );
+                if is_late && is_start {
+                    context.starts.add_copy();
+                }
+                // The network of the client delays it, or a link between peers delays a copy.
+                if !is_awaited || is_late && once_in(context.rng, 2) {
+                    let held = is_awaited.then(|| producer.lose_request(&mut context)).flatten();
+                    self.delayed.insert(due_us, (request, held));
                     return;
                 }
+                late = is_late.then_some(due_us);
                 request
             }
             LedgerClient::Cutter(cutter) if is_healing || (cutter.is_idle() && !once_in(context.rng, 8)) => {
@@ -187,10 +195,7 @@ impl TransactionalRun {
                 Request::Pull(Pull { wait_ms, ..pull(context.topic, *partition, *next, *isolation, None) })
             }
         };
-        if may_be_late && once_in(context.rng, 8) {
-            let due_us = context.now_us + context.rng.below(1_000_000);
-            self.delayed.insert(due_us, request.clone());
-        }
+        self.delayed.extend(late.map(|due_us| (due_us, (request.clone(), None))));
         self.requests.send(&mut self.sim, number, at, request);
     }
 
@@ -232,6 +237,18 @@ impl TransactionalRun {
         }
     }
 
+    /// Continues with late offsets, as their peer would.
+    fn hold_late(&mut self, id: RequestId, result: Result<Answer, Error>) {
+        if let (
+            Some(Request::PublishInTransaction(mut publish)),
+            Ok(Answer::Transaction(TransactionAnswer::Stamped { stamp, .. })),
+        ) = (self.late_holds.remove(&id), result)
+        {
+            publish.transaction.stamp = Some(stamp);
+            self.delayed.insert(self.sim.time_us, (Request::PublishInTransaction(publish), None));
+        }
+    }
+
     fn slots(sim: &Simulation) -> impl Iterator<Item = &SlotStateMachine> {
         let peers = sim.machines.iter().filter_map(|machine| machine.peer());
         peers.flat_map(|peer| (0..SLOTS).filter_map(|slot| peer.slot(Slot(slot).into())))
@@ -244,6 +261,7 @@ impl TransactionalRun {
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
                 match self.requests.remove(id) {
                     Some((number, _)) => self.handle_result(number, reply.result),
+                    None if self.late_holds.contains_key(&id) => self.hold_late(id, reply.result),
                     None => _ = self.admin.handle_result(&mut self.sim, id, reply.result),
                 }
             }

@@ -1,5 +1,8 @@
 //! Commits the offsets of a group as part of a transaction.
 
+use std::collections::BTreeSet;
+
+use hcube_broker::stamps::{RequestLane, StampedRequest};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::GroupRequest;
@@ -17,6 +20,7 @@ use crate::kafka::names::TopicKey;
 use crate::kafka::request::KafkaContext;
 use crate::kafka::{error, transactions};
 use crate::service::access::caller::SUBSCRIBE;
+use crate::service::error::valid_stamp;
 use crate::service::kafka_groups::CoordinatorError;
 
 /// From this version on, the request adds its group to the transaction.
@@ -73,18 +77,23 @@ async fn hold(
     };
     check().await?;
     let held = async {
-        let (number, epoch) = (request.producer_id, request.producer_epoch);
-        let transaction =
-            transactions::named(broker, &request.transactional_id, number, epoch, version >= JOINS_VERSION)?;
-        broker
-            .hold_offsets(
-                &broker.kafka_group(request.group_id.as_str(), AccessAction::Read)?,
-                commits,
-                transaction,
-            )
-            .await
+        let (connection, id) = (&context.transactions, &request.transactional_id);
+        let producer = (request.producer_id, request.producer_epoch);
+        let mut transaction = connection.named(broker, id, producer, version >= JOINS_VERSION).await?;
+        let group = broker.kafka_group(request.group_id.as_str(), AccessAction::Read)?;
+        let offsets: BTreeSet<_> =
+            commits.iter().map(|(topic, partition, commit)| (*topic, *partition, commit.offset)).collect();
+        if let Some(stamping) = connection.stamp(broker, &transaction, RequestLane::Offsets, offsets) {
+            let request = StampedRequest::Offsets(broker.group_participant(&group).await?);
+            transaction.stamp = stamping.send(broker, &transaction, request).await?;
+        }
+        broker.hold_offsets(&group, commits, transaction).await
     };
-    held.await.map_err(|problem| transactions::code(&problem, false))?;
+    held.await.map_err(|problem| match valid_stamp(&problem) {
+        // Not all clients repeat this request after the code of the others.
+        Some(_) => ErrorCode::CoordinatorLoadInProgress.into(),
+        None => transactions::code(&problem, false),
+    })?;
     check().await
 }
 

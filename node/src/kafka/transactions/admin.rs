@@ -97,9 +97,7 @@ pub(in crate::kafka) async fn describe(
     for name in request.transactional_ids {
         let found = async {
             broker.memory.check()?;
-            let id = broker.transactional_id(name.as_str(), AccessAction::Describe)?;
-            let (state, _) = broker.describe_transactional_id(id.clone()).await?;
-            let state = state.and_then(|state| broker.observed(&id, state));
+            let state = broker.find_transactional_id(name.as_str()).await?;
             let open = state.as_ref().and_then(|state| state.transaction.as_ref());
             broker
                 .memory

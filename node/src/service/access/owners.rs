@@ -28,16 +28,7 @@ impl Caller {
         }
     }
 
-    /// How the sender names transactional IDs.
-    pub fn id_names(&self, meta: &Meta) -> ScopedNames<'_> {
-        if self.is_user() {
-            ScopedNames { scope: &self.scope, observes: false }
-        } else {
-            self.group_names(meta)
-        }
-    }
-
-    /// Users share their groups with each other and with administrators, as in Kafka.
+    /// Users share their groups and transactional IDs with each other and with administrators, as in Kafka.
     fn group_scope(&self) -> &str {
         if self.is_user() { "" } else { &self.scope }
     }
@@ -47,7 +38,8 @@ impl Caller {
     }
 
     pub(super) fn id_resource<'n>(&self, (scope, name): (&str, &'n str)) -> Resource<'n> {
-        Resource::TransactionalId(name, owner(scope, &self.scope))
+        let own = if scope.is_empty() { self.group_scope() } else { &self.scope };
+        Resource::TransactionalId(name, owner(scope, own))
     }
 
     /// Whether the sender sees the groups and IDs of a scope only in the topics that it observes.
@@ -74,9 +66,29 @@ impl Caller {
         text: &str,
         action: AccessAction,
     ) -> Result<TransactionalId, Problem> {
-        let (scope, name) = self.id_names(meta).resolve(text);
+        let (scope, name) = if self.is_user() {
+            // A name that looks like one of a namespace stays private.
+            (if split_scope(text).0.is_empty() { "" } else { &*self.scope }, text)
+        } else {
+            self.group_names(meta).resolve(text)
+        };
         self.authorize(meta, action, self.id_resource((scope, name)))?;
         Ok(TransactionalId { scope: scope.to_owned(), name: name.to_owned() })
+    }
+
+    /// The ID that a user had for a shared one before [`hcube_core::feature::SHARED_IDS`]. A producer keeps it until it restarts.
+    pub fn private_id(&self, id: &TransactionalId) -> Option<TransactionalId> {
+        (self.is_user() && id.scope.is_empty())
+            .then(|| TransactionalId { scope: self.scope.clone(), name: id.name.clone() })
+    }
+
+    /// The sender's name for an ID in a list. `None` if it has none.
+    pub fn shown_id(&self, names: ScopedNames<'_>, id: &TransactionalId) -> Option<String> {
+        if self.is_user() {
+            (id.scope.is_empty() || id.scope == self.scope).then(|| id.name.clone())
+        } else {
+            names.show(&id.scope, &id.name)
+        }
     }
 
     /// The Kafka group `NAMESPACE/GROUP`, if the sender may read its offsets. Autoscalers name it so. For ServiceAccounts

@@ -8,7 +8,7 @@ use hcube_core::topic::{slot_of, slot_of_client};
 use super::archiving::RoundStep;
 use super::{Consume, Pull, Request};
 use crate::command::{GroupChange, PartitionId};
-use crate::transaction::{Isolation, TransactionChange};
+use crate::transaction::{Isolation, TransactionChange, TransactionQuery};
 
 /// Which peer can handle a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,6 +164,9 @@ impl Request {
             Self::Coordinate { .. } => feature::KAFKA_COORDINATOR,
             Self::NodeDisk { .. } | Self::OpenRuns { .. } => feature::USAGE_REPORTS,
             Self::DescribeCompaction { .. } => feature::COMPACTION,
+            Self::Transact { change: TransactionChange::Stamped { .. }, .. }
+            | Self::QueryTransaction { query: TransactionQuery::VerifyStamp { .. }, .. } => feature::STAMPS,
+            Self::PublishInTransaction(publish) if publish.transaction.stamp.is_some() => feature::STAMPS,
             Self::Transact { .. }
             | Self::QueryTransaction { .. }
             | Self::ListTransactions { .. }
@@ -289,9 +292,7 @@ impl Request {
         match self {
             Self::Publish { batch, .. } => 256 + batch.bytes().len(),
             Self::PublishInTransaction(publish) => 256 + publish.batch.bytes().len(),
-            Self::Transact { change: TransactionChange::Join { participants, .. }, .. } => {
-                256 + size_of_val(&participants[..])
-            }
+            Self::Transact { change, .. } => 256 + size_of_val(change.participants().unwrap_or_default()),
             Self::Coordinate { body, .. } | Self::ArchiveRound { step: RoundStep::Work(body), .. } => {
                 256 + body.len()
             }

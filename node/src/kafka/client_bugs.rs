@@ -1,4 +1,4 @@
-//! What librdkafka needs, and other clients do not.
+//! All that depends on the name of a client: the bugs that nothing else can recognize.
 
 use std::time::Duration;
 
@@ -10,14 +10,22 @@ use crate::service::access::connection::ConnectionState;
 const HANG_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Confluent's bindings replace the name of the library with their own.
-pub(super) fn is_librdkafka(connection: &ConnectionState) -> bool {
+fn is_librdkafka(connection: &ConnectionState) -> bool {
     connection
         .software
         .get()
         .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
+/// Whether a gap in the client's sequences may close by itself. librdkafka, in all versions up to 2.16.
+///
+/// When a leader changes, it can send a batch ahead of one that has just failed on another connection. The error for a gap would end it.
+pub(super) fn may_overtake_failed_batch(connection: &ConnectionState) -> bool {
+    is_librdkafka(connection)
+}
+
 /// Whether the client may hang after this request, until one of its connections closes. `before` is the result for the previous one.
+/// librdkafka, in all versions up to 2.16.
 ///
 /// A producer remembers the coordinator of its group. If that peer was missing from the metadata once, the producer waits without a
 /// timeout for a connection that it has given up. It only looks for the coordinator again when another connection changes.
@@ -35,6 +43,21 @@ pub(super) async fn hangs() {
 mod tests {
     use super::*;
 
+    fn connection(software: &str) -> ConnectionState {
+        let connection = ConnectionState::default();
+        connection.software.set(software.as_bytes());
+        connection
+    }
+
+    #[test]
+    fn only_librdkafka_may_overtake_a_failed_batch() {
+        let names = ["librdkafka/2.0.2", "confluent-kafka-go/2.16", "apache-kafka-java/4.3.1", "kgo/1.22"];
+        assert_eq!(
+            names.map(|name| may_overtake_failed_batch(&connection(name))),
+            [true, true, false, false]
+        );
+    }
+
     #[test]
     fn only_librdkafka_may_hang_between_its_offsets_and_the_end() {
         let keys =
@@ -42,8 +65,7 @@ mod tests {
         for (software, expected) in
             [("confluent-kafka-python/2.16", [false, true, true, false]), ("kgo/1.22", [false; 4])]
         {
-            let connection = ConnectionState::default();
-            connection.software.set(software.as_bytes());
+            let connection = connection(software);
             let mut may_hang = false;
             let found = keys.map(|key| {
                 may_hang = may_hang_after(&(key as i16).to_be_bytes(), &connection, may_hang);

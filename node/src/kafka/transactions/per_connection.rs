@@ -1,0 +1,109 @@
+//! What a connection remembers about its transactional producers.
+
+use std::sync::Arc;
+
+use hcube_api::Problem;
+use hcube_broker::stamps::{ConnectionStamps, RequestLane, StampKey, StampedRequest};
+use hcube_broker::transaction::{
+    ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
+};
+use hcube_core::access::AccessAction;
+use hcube_core::feature;
+use kacrab_protocol::KafkaString;
+use kacrab_protocol::generated::ErrorCode;
+use parking_lot::Mutex;
+
+use crate::service::broker::BrokerClient;
+use crate::service::error::valid_stamp;
+
+/// Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(in crate::kafka) struct ConnectionTransactions(Arc<Mutex<Remembered>>);
+
+#[derive(Debug, Default)]
+struct Remembered {
+    stamps: ConnectionStamps,
+    /// The number of the last producer of a user, and the ID that it has.
+    user_id: Option<(u64, TransactionalId)>,
+    has_refused_commit: bool,
+}
+
+/// The stamp of a request, with which its refusal is recorded.
+pub(in crate::kafka) struct Stamping {
+    pub stamp: u64,
+    key: StampKey,
+    connection: ConnectionTransactions,
+}
+
+impl Stamping {
+    /// Records a refusal for the stamp, so that the repeat of the request gets a valid one.
+    pub fn failed(&self, problem: &Problem) {
+        if let Some(stamp) = valid_stamp(problem) {
+            self.connection.0.lock().stamps.refused(self.key, stamp);
+        }
+    }
+
+    /// Sends a request to the coordinator. Returns the stamp of its response.
+    pub async fn send(
+        self,
+        broker: &BrokerClient,
+        TransactionRef { id, producer, .. }: &TransactionRef,
+        request: StampedRequest,
+    ) -> Result<Option<u64>, Problem> {
+        let change = TransactionChange::Stamped { producer: *producer, stamp: self.stamp, request };
+        let answer = broker.transact(id, change).await.inspect_err(|problem| self.failed(problem))?;
+        let TransactionAnswer::Stamped { stamp, .. } = answer else { return Ok(None) };
+        self.connection.0.lock().stamps.accepted(self.key, stamp);
+        Ok(Some(stamp))
+    }
+}
+
+impl ConnectionTransactions {
+    /// The transaction that a request names. A negative number or epoch becomes one that no producer has.
+    pub async fn named(
+        &self,
+        broker: &BrokerClient,
+        name: &KafkaString,
+        (number, epoch): (i64, i16),
+        joins: bool,
+    ) -> Result<TransactionRef, Problem> {
+        let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
+        let mut id = broker.transactional_id(name.as_str(), AccessAction::Write)?;
+        if let Some(private) = broker.caller.private_id(&id) {
+            let known = self.0.lock().user_id.clone();
+            match known.filter(|(known, of)| *known == producer.number && [&id, &private].contains(&of)) {
+                Some((_, known)) => id = known,
+                None => {
+                    let (state, _) = Box::pin(broker.describe_transactional_id(private.clone())).await?;
+                    if state.is_some_and(|state| state.producer().number == producer.number) {
+                        id = private;
+                    }
+                    self.0.lock().user_id = Some((producer.number, id.clone()));
+                }
+            }
+        }
+        Ok(TransactionRef { id, producer, joins, stamp: None })
+    }
+
+    /// Stamps a request that has arrived. `None` with KIP-890, and before all peers know stamps.
+    pub fn stamp(
+        &self,
+        broker: &BrokerClient,
+        transaction: &TransactionRef,
+        lane: RequestLane,
+        content: impl std::hash::Hash,
+    ) -> Option<Stamping> {
+        (!transaction.joins && broker.handle.meta().feature_level >= feature::STAMPS).then(|| {
+            let key = StampKey::new(transaction.producer, lane, content);
+            Stamping { stamp: self.0.lock().stamps.arrived(key), key, connection: self.clone() }
+        })
+    }
+
+    /// The error code for a commit of KIP-890. One without a transaction gets a second try, because it may have overtaken all its
+    /// batches. Kafka is still ending the previous transaction then, and asks for a retry too. A refusal would end the producer.
+    pub fn commit_code(&self, code: i16) -> i16 {
+        let is_refused = code == i16::from(ErrorCode::InvalidTxnState);
+        let was_refused = std::mem::replace(&mut self.0.lock().has_refused_commit, is_refused);
+        if is_refused && !was_refused { ErrorCode::ConcurrentTransactions.into() } else { code }
+    }
+}
