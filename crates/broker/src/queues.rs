@@ -19,6 +19,7 @@ use crate::command::{DeliveryOutcome, GroupChange, GroupRules, PartitionId, Slot
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
+use crate::kernel::step::LeaderStep;
 use crate::request::{Answer, Consume, Error, LeasedRun, Request};
 use crate::slot::progress::GroupProgress;
 
@@ -227,12 +228,13 @@ impl Queues {
     }
 }
 
-/// Checks a request for a consumer group. Returns the command that must come before it, if there is one.
+/// Checks a request for a consumer group. Returns the step that must come before it, if there is one.
 pub(crate) fn consume_step(
     cx: &Context<'_>,
     shard: ShardId,
     request: &Consume,
-) -> Result<Option<SlotCommand>, Blocked> {
+    is_confirmed: bool,
+) -> Result<Option<LeaderStep>, Blocked> {
     let Consume { topic, partition, group: consumer_group, .. } = request;
     if cx.env.disk_full && request.adds_changes() {
         // The remaining space must serve votes and deletions.
@@ -242,10 +244,13 @@ pub(crate) fn consume_step(
     if !request.changes.iter().any(opens) {
         cx.check_not_closed(shard, topic, *partition)?;
     } else if let Some(open) = cx.opening(shard, topic, *partition)? {
-        return Ok(Some(open));
+        return Ok(Some(LeaderStep::First(open)));
     }
     cx.env.check_group(topic.id, *consumer_group)?;
-    Ok(None)
+    // Without the partition, changes are refused without an entry. A later leader may have it.
+    let replica = &cx.replicas.slots[&shard];
+    let is_open = replica.leadership.proposals.is_open(&replica.slot, (topic.id, *partition));
+    Ok((!is_open && !request.changes.is_empty() && !is_confirmed).then_some(LeaderStep::Confirm))
 }
 
 fn propose_changes(cx: &mut Context<'_>, key: GroupKey, queue: &mut GroupQueue) {

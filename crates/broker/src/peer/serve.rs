@@ -138,11 +138,11 @@ impl Components {
             }
             Request::Consume(request) => {
                 let key = (shard, (request.topic.id, request.partition), request.group);
-                let Some(first) = consume_step(cx, shard, request)? else {
+                let Some(first) = consume_step(cx, shard, request, call.confirmed)? else {
                     self.leader(shard).queues.consume(cx, id, key);
                     return Ok(None);
                 };
-                LeaderStep::First(first)
+                first
             }
             Request::Coordinate { topic, partition, is_read, .. } => {
                 cx.env.check_exists(topic, *partition)?;
@@ -219,7 +219,10 @@ impl Components {
         let result =
             match &cx.calls[id].request {
                 Request::Pull(_) => return self.reads.pull(cx, id, shard),
-                Request::Publish { .. } | Request::PublishInTransaction(_) | Request::EndTransaction(_) => {
+                Request::Publish { .. }
+                | Request::PublishInTransaction(_)
+                | Request::EndTransaction(_)
+                | Request::Consume(_) => {
                     return cx.calls.retry(id);
                 }
                 Request::Coordinate { .. } => return self.hosted.coordinate(cx, id),
