@@ -1,13 +1,17 @@
-"""Transactions of librdkafka neither lose messages nor hang when a paused peer has their requests."""
+"""Transactions of librdkafka neither lose messages nor hang when a paused peer or the network keeps their requests."""
 
+import os
+import socket
 import threading
 import time
 import unittest
 from contextlib import closing
+from unittest.mock import patch
 
 from clusters import eventually, hcube
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from faults import Faults, paused
+from slow_network import END_TXN, PRODUCE, TXN_OFFSET_COMMIT, SlowNetwork
 
 TIMEOUT_SECONDS = 60
 # librdkafka gives up a request after one to two seconds. The abort comes before it would send the batch again.
@@ -78,6 +82,76 @@ class Aborts(unittest.TestCase):
         eventually("the peer is back", self.faults.is_healthy)
         time.sleep(1)
         self.assert_commits(["next"])
+
+
+class LateRequests(unittest.TestCase):
+    """A request of the first transaction arrives in the second one."""
+
+    def setUp(self) -> None:
+        server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        self.enterContext(patch.dict(os.environ, HCUBE_SHARED_HOSTS=address))
+        self.cube = self.enterContext(hcube(1))
+        self.network = SlowNetwork(server, self.cube.ports[0])
+        self.cube.create("t", 1)
+        settings = {"bootstrap.servers": address, "log_level": 0, "retry.backoff.ms": 1000}
+        self.group = self.enterContext(closing(Consumer({**settings, "group.id": "g"})))
+        self.producer = Producer({**settings, "transactional.id": "a"})
+        self.addCleanup(delattr, self, "producer")
+        self.producer.init_transactions(TIMEOUT_SECONDS)
+        self.producer.begin_transaction()
+
+    def write(self, value: str) -> None:
+        self.producer.produce("t", value)
+        self.assertEqual(self.producer.flush(TIMEOUT_SECONDS), 0)
+
+    def values(self) -> list[bytes | None]:
+        return [message.value() for message in self.cube.messages("t")]
+
+    def test_a_batch_of_an_aborted_transaction_is_not_committed(self) -> None:
+        with self.network.delaying(PRODUCE):
+            self.producer.produce("t", "aborted")
+            self.producer.produce("t", "aborted too")
+            self.assertTrue(self.network.has_request.wait(TIMEOUT_SECONDS))
+            time.sleep(0.3)
+            self.producer.abort_transaction(TIMEOUT_SECONDS)
+            self.producer.begin_transaction()
+            self.producer.produce("t", "committed")
+            time.sleep(0.3)
+        self.producer.commit_transaction(TIMEOUT_SECONDS)
+        self.assertEqual(self.values(), [b"committed"])
+
+    def test_an_abort_does_not_tear_the_next_transaction(self) -> None:
+        self.write("aborted")
+        with self.network.delaying(END_TXN):
+            self.producer.abort_transaction(TIMEOUT_SECONDS)
+            self.producer.begin_transaction()
+            self.write("debit")
+        self.write("credit")
+        self.producer.commit_transaction(TIMEOUT_SECONDS)
+        self.assertEqual(self.values(), [b"debit", b"credit"])
+
+    def test_a_commit_leaves_the_next_transaction_open(self) -> None:
+        self.write("committed")
+        with self.network.delaying(END_TXN):
+            self.producer.commit_transaction(TIMEOUT_SECONDS)
+            self.producer.begin_transaction()
+            self.write("aborted")
+        self.producer.abort_transaction(TIMEOUT_SECONDS)
+        self.assertEqual(self.values(), [b"committed"])
+
+    def test_offsets_do_not_replace_later_ones(self) -> None:
+        def send(offset: int) -> None:
+            metadata = self.group.consumer_group_metadata()
+            self.producer.send_offsets_to_transaction([TopicPartition("t", 0, offset)], metadata, TIMEOUT_SECONDS)
+
+        with self.network.delaying(TXN_OFFSET_COMMIT):
+            send(1)
+            self.producer.commit_transaction(TIMEOUT_SECONDS)
+            self.producer.begin_transaction()
+            send(2)
+        self.producer.commit_transaction(TIMEOUT_SECONDS)
+        self.assertEqual(self.group.committed([TopicPartition("t", 0)], TIMEOUT_SECONDS)[0].offset, 2)
 
 
 class Offsets(unittest.TestCase):

@@ -140,7 +140,7 @@ impl BrokerClient {
         let resource = match query.resource.as_str() {
             "cluster" => Resource::Cluster,
             "group" => who.group_resource(who.group_names(&meta).resolve(&query.name)),
-            "transactional-id" => who.id_resource(who.id_names(&meta).resolve(&query.name)),
+            "transactional-id" => who.id_resource(who.resolve_id(&meta, &query.name)),
             _ => {
                 topic = query.name.parse()?;
                 Resource::Topic(meta.target_topic(&topic))

@@ -28,6 +28,16 @@ impl Caller {
         }
     }
 
+    /// The scope and the name of the transactional ID that the sender means.
+    pub(super) fn resolve_id<'n>(&'n self, meta: &Meta, text: &'n str) -> (&'n str, &'n str) {
+        if self.is_user() {
+            // A name that looks like one of a namespace stays private.
+            (if split_scope(text).0.is_empty() { "" } else { &self.scope }, text)
+        } else {
+            self.group_names(meta).resolve(text)
+        }
+    }
+
     /// Users share their groups and transactional IDs with each other and with administrators, as in Kafka.
     fn group_scope(&self) -> &str {
         if self.is_user() { "" } else { &self.scope }
@@ -66,12 +76,7 @@ impl Caller {
         text: &str,
         action: AccessAction,
     ) -> Result<TransactionalId, Problem> {
-        let (scope, name) = if self.is_user() {
-            // A name that looks like one of a namespace stays private.
-            (if split_scope(text).0.is_empty() { "" } else { &*self.scope }, text)
-        } else {
-            self.group_names(meta).resolve(text)
-        };
+        let (scope, name) = self.resolve_id(meta, text);
         self.authorize(meta, action, self.id_resource((scope, name)))?;
         Ok(TransactionalId { scope: scope.to_owned(), name: name.to_owned() })
     }

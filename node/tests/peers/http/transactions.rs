@@ -34,12 +34,16 @@ fn text(text: &str) -> KafkaString {
     text.to_owned().into()
 }
 
-/// A producer of KIP-890.
+mod late;
+mod users;
+
 struct Transactor {
     client: KafkaClient,
     id: &'static str,
     number: i64,
     epoch: i16,
+    /// Whether it uses the protocol before KIP-890.
+    is_old: bool,
 }
 
 impl Transactor {
@@ -52,9 +56,13 @@ impl Transactor {
         let init = init.with_transaction_timeout_ms(60_000).with_producer_id(-1).with_producer_epoch(-1);
         let response = call!(client, InitProducerId, 5, init, InitProducerIdResponseData);
         match response.error_code.into() {
-            ErrorCode::None => {
-                Ok(Self { client, id, number: response.producer_id, epoch: response.producer_epoch })
-            }
+            ErrorCode::None => Ok(Self {
+                client,
+                id,
+                number: response.producer_id,
+                epoch: response.producer_epoch,
+                is_old: false,
+            }),
             code => Err(code),
         }
     }
@@ -84,7 +92,8 @@ impl Transactor {
             .with_transactional_id(Some(text(self.id)))
             .with_acks(-1)
             .with_topic_data(topics);
-        call!(self.client, Produce, 12, produce, ProduceResponseData).responses[0].partition_responses[0]
+        let version = if self.is_old { 9 } else { 12 };
+        call!(self.client, Produce, version, produce, ProduceResponseData).responses[0].partition_responses[0]
             .error_code
             .into()
     }
@@ -100,9 +109,11 @@ impl Transactor {
             .with_topics(vec![
                 TxnOffsetCommitRequestTopic::default().with_name(text("t")).with_partitions(partitions),
             ]);
-        call!(self.client, TxnOffsetCommit, 5, commit, TxnOffsetCommitResponseData).topics[0].partitions[0]
-            .error_code
-            .into()
+        let version = if self.is_old { 3 } else { 5 };
+        call!(self.client, TxnOffsetCommit, version, commit, TxnOffsetCommitResponseData).topics[0].partitions
+            [0]
+        .error_code
+        .into()
     }
 
     async fn offset(&mut self, requires_stable: bool) -> (i64, ErrorCode) {
@@ -120,8 +131,9 @@ impl Transactor {
     async fn end(&mut self, commits: bool) -> ErrorCode {
         let end = EndTxnRequestData::default().with_transactional_id(text(self.id)).with_committed(commits);
         let end = end.with_producer_id(self.number).with_producer_epoch(self.epoch);
-        let response = call!(self.client, EndTxn, 5, end, EndTxnResponseData);
-        if response.error_code == 0 {
+        let version = if self.is_old { 3 } else { 5 };
+        let response = call!(self.client, EndTxn, version, end, EndTxnResponseData);
+        if response.error_code == 0 && !self.is_old {
             (self.number, self.epoch) = (response.producer_id, response.producer_epoch);
         }
         response.error_code.into()
