@@ -185,6 +185,7 @@ pub(crate) struct Service {
     pub reported_leaders: cluster::reported_leaders::ReportedLeaders,
     pub round_robin: RoundRobin,
     pub atomic_ids: transactions::atomic::IdPool,
+    pub known_stamps: Arc<parking_lot::Mutex<hcube_broker::stamps::KnownStamps>>,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
     pub kafka_reads: KafkaReads,
@@ -215,6 +216,7 @@ impl Service {
             reported_leaders: cluster::reported_leaders::ReportedLeaders::default(),
             round_robin: RoundRobin::default(),
             atomic_ids: transactions::atomic::IdPool::default(),
+            known_stamps: Arc::default(),
             feeds: Feeds::new(
                 FOLLOWED_PARTITIONS_MAX,
                 shares::FEEDS.beside(shares::CHUNKS, config.chunk_bytes_max),

@@ -1,12 +1,10 @@
 """Transactions of librdkafka neither lose messages nor hang when a paused peer or the network keeps their requests."""
 
-import os
 import socket
 import threading
 import time
 import unittest
 from contextlib import closing
-from unittest.mock import patch
 
 from clusters import eventually, hcube
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -90,7 +88,6 @@ class LateRequests(unittest.TestCase):
     def setUp(self) -> None:
         server = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        self.enterContext(patch.dict(os.environ, HCUBE_SHARED_HOSTS=address))
         self.cube = self.enterContext(hcube(1))
         self.network = SlowNetwork(server, self.cube.ports[0])
         self.cube.create("t", 1)

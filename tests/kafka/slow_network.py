@@ -11,6 +11,8 @@ PRODUCE, END_TXN, TXN_OFFSET_COMMIT = 0, 26, 28
 class SlowNetwork:
     def __init__(self, server: socket.socket, peer_port: int) -> None:
         self.peer_port = peer_port
+        # In responses, the address of the proxy replaces that of the peer.
+        self.addresses = [b"127.0.0.1" + port.to_bytes(4, "big") for port in (peer_port, server.getsockname()[1])]
         self.wanted: int | None = None
         self.has_request = threading.Event()
         self.may_pass = threading.Event()
@@ -54,5 +56,5 @@ class SlowNetwork:
                 if is_late.is_set():
                     self.has_response.set()
                 with suppress(OSError):
-                    client.sendall(response)
+                    client.sendall(response.replace(self.addresses[0], self.addresses[1]))
             client.shutdown(socket.SHUT_RDWR)

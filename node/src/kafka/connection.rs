@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
+use hcube_broker::stamps::KnownStamps;
 use hcube_core::access::UserName;
 use hcube_core::feature;
 use kacrab_protocol::generated::{ApiKey, ApiVersionsRequestData};
@@ -30,6 +31,7 @@ use super::redirect::ClientRedirects;
 use super::request::{
     ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
 };
+use super::transactions::per_connection::ConnectionTransactions;
 use crate::service::Service;
 use crate::service::access::admission::{ClientConnection, RequestResources, Session};
 use crate::service::access::connection::SharedAddress;
@@ -58,6 +60,8 @@ pub(crate) struct KafkaConnection {
     /// The port of the connection, at a listener for users.
     pub listener_port: Option<u16>,
     pub shared_address: Option<Arc<SharedAddress>>,
+    /// Those that this peer had when it accepted the connection.
+    pub stamps: KnownStamps,
 }
 
 /// A response, and what its request uses until it is sent.
@@ -110,10 +114,11 @@ impl KafkaConnection {
         let (mut reader, mut writer) = tokio::io::split(socket);
         let mut frames = FrameBuffer::default();
         let redirects = ClientRedirects::new(self.shared_address.is_some());
+        let transactions = ConnectionTransactions::new(&self.stamps, &self.service.known_stamps);
         let shared = &Shared {
             login: KafkaLogin::new(&self.service, &self.client, self.user.clone()),
             throttle: Throttle::new(&self.client.limits.rates),
-            producer: ProducerConnection::new(Arc::clone(&self.client.state), redirects),
+            producer: ProducerConnection::new(Arc::clone(&self.client.state), redirects, transactions),
             consumer: Arc::default(),
             turns: Arc::default(),
             presence: Arc::default(),

@@ -93,14 +93,18 @@ impl Transactional<'_> {
 }
 
 impl ProducerConnection {
-    pub fn new(state: Arc<ConnectionState>, redirects: ClientRedirects) -> Self {
+    pub fn new(
+        state: Arc<ConnectionState>,
+        redirects: ClientRedirects,
+        transactions: ConnectionTransactions,
+    ) -> Self {
         Self {
             appender: OrderedAppender::new(),
             open_batches: Arc::default(),
             opened: Instant::now(),
             state,
             redirects,
-            transactions: ConnectionTransactions::default(),
+            transactions,
         }
     }
 

@@ -43,6 +43,8 @@ pub(super) async fn serve_connection(
             refuse_certificate(app, client.remote, error);
         }
     };
+    // Before its first bytes, which may be late.
+    let stamps = app.service.known_stamps.lock().clone();
     let opened = tokio::select! {
         opened = open(socket, acceptor, refused) => opened,
         () = closed(&mut phases) => return Ok(()),
@@ -83,6 +85,7 @@ pub(super) async fn serve_connection(
                     user,
                     listener_port,
                     shared_address: shared_address(app, &stream.socket, listener_port).map(Arc::new),
+                    stamps,
                 };
                 connection.serve(stream, phases).await;
             }

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::Arc;
 
+use hcube_core::ids::Slot;
 use serde::{Deserialize, Serialize};
 
 use crate::transaction::{Participant, ProducerEpoch};
@@ -47,21 +49,37 @@ pub struct ValidStamps {
 /// Identifies a request and its repeats on a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct StampKey {
+    /// That of the coordinator.
+    slot: Slot,
     lane: (ProducerEpoch, RequestLane),
     content: u64,
 }
 
 impl StampKey {
-    pub fn new(producer: ProducerEpoch, lane: RequestLane, content: impl Hash) -> Self {
+    pub fn new(slot: Slot, producer: ProducerEpoch, lane: RequestLane, content: impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
         content.hash(&mut hasher);
-        Self { lane: (producer, lane), content: hasher.finish() }
+        Self { slot, lane: (producer, lane), content: hasher.finish() }
+    }
+}
+
+/// The last stamp that a peer has received from each coordinator. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct KnownStamps(Arc<BTreeMap<Slot, u64>>);
+
+impl KnownStamps {
+    pub fn accepted(&mut self, key: StampKey, stamp: u64) {
+        Arc::make_mut(&mut self.0).insert(key.slot, stamp);
     }
 }
 
 /// The stamps that one connection has earned.
 #[derive(Debug, Default)]
-pub struct ConnectionStamps(BTreeMap<(ProducerEpoch, RequestLane), LaneStamps>);
+pub struct ConnectionStamps {
+    /// All its requests were sent after these.
+    before: KnownStamps,
+    lanes: BTreeMap<(ProducerEpoch, RequestLane), LaneStamps>,
+}
 
 #[derive(Debug, Default)]
 struct LaneStamps {
@@ -71,13 +89,19 @@ struct LaneStamps {
 }
 
 impl ConnectionStamps {
+    /// The stamps of a connection that was opened after these.
+    pub fn new(known: &KnownStamps) -> Self {
+        Self { before: known.clone(), lanes: BTreeMap::new() }
+    }
+
     /// The stamp of a request that has arrived.
     pub fn arrived(&mut self, key: StampKey) -> u64 {
-        let Some(lane) = self.0.get_mut(&key.lane) else { return 0 };
+        let before = self.before.0.get(&key.slot).copied().unwrap_or_default();
+        let Some(lane) = self.lanes.get_mut(&key.lane) else { return before };
         if let Some(stamp) = lane.refusals.remove(&key.content) {
             lane.stamp = lane.stamp.max(stamp);
         }
-        lane.stamp
+        lane.stamp.max(before)
     }
 
     pub fn accepted(&mut self, key: StampKey, stamp: u64) {
@@ -93,10 +117,10 @@ impl ConnectionStamps {
     }
 
     fn lane(&mut self, key: StampKey) -> &mut LaneStamps {
-        if self.0.len() >= LANES_MAX && !self.0.contains_key(&key.lane) {
-            self.0.pop_first();
+        if self.lanes.len() >= LANES_MAX && !self.lanes.contains_key(&key.lane) {
+            self.lanes.pop_first();
         }
-        self.0.entry(key.lane).or_default()
+        self.lanes.entry(key.lane).or_default()
     }
 }
 
@@ -105,7 +129,7 @@ mod tests {
     use super::*;
 
     fn key(lane: RequestLane, content: &str) -> StampKey {
-        StampKey::new(ProducerEpoch::first(2), lane, content)
+        StampKey::new(Slot(0), ProducerEpoch::first(2), lane, content)
     }
 
     #[test]
@@ -119,13 +143,22 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_has_the_stamps_from_before_it_was_opened() {
+        let mut known = KnownStamps::default();
+        known.accepted(key(RequestLane::Changes, "abort"), 7);
+        let mut stamps = ConnectionStamps::new(&known);
+        known.accepted(key(RequestLane::Changes, "join"), 9);
+        assert_eq!(stamps.arrived(key(RequestLane::Batches, "batch")), 7);
+    }
+
+    #[test]
     fn a_connection_forgets_old_producers() {
         let mut stamps = ConnectionStamps::default();
         for number in 0..100 {
-            let key = StampKey::new(ProducerEpoch::first(2 * number), RequestLane::Changes, ());
+            let key = StampKey::new(Slot(0), ProducerEpoch::first(2 * number), RequestLane::Changes, ());
             stamps.accepted(key, number);
             assert_eq!(stamps.arrived(key), number);
         }
-        assert_eq!(stamps.0.len(), LANES_MAX);
+        assert_eq!(stamps.lanes.len(), LANES_MAX);
     }
 }

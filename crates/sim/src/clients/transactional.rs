@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_broker::held::ChangedOffsets;
 use hcube_broker::request::{TopicRef, TransactionalPublish};
-use hcube_broker::stamps::{ConnectionStamps, RequestLane, StampKey, StampedRequest};
+use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey, StampedRequest};
 use hcube_broker::transaction::{
     EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
     TransactionRef, TransactionalId,
 };
 use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
-use hcube_core::ids::ProducerId;
+use hcube_core::ids::{ProducerId, Slot};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::rng::Rng;
 use hcube_core::topic::slot_of;
@@ -112,6 +112,8 @@ pub(crate) struct SimTransactor {
     steps: VecDeque<ProducerStep>,
     /// What the peers at the other end of its connections remember.
     connections: BTreeMap<RequestLane, ConnectionStamps>,
+    /// What the peer of its next connection knows.
+    known: KnownStamps,
     /// The request in flight, if it has a stamp.
     stamped: Option<(RequestLane, StampKey)>,
     /// The stamp for the held records that follow.
@@ -132,6 +134,7 @@ impl SimTransactor {
             transaction: 0,
             steps: [ProducerStep::Init].into(),
             connections: BTreeMap::new(),
+            known: KnownStamps::default(),
             stamped: None,
             hold_stamp: 0,
             is_fenced: false,
@@ -229,13 +232,13 @@ impl SimTransactor {
     fn stamp(&mut self, producer: ProducerEpoch, request: StampedRequest) -> TransactionChange {
         let is_offsets = matches!(request, StampedRequest::Offsets(_));
         let lane = if is_offsets { RequestLane::Offsets } else { RequestLane::Changes };
-        let stamp = self.arrived(lane, StampKey::new(producer, lane, &request));
+        let stamp = self.arrived(lane, StampKey::new(Slot(0), producer, lane, &request));
         TransactionChange::Stamped { producer, stamp, request }
     }
 
     fn arrived(&mut self, lane: RequestLane, key: StampKey) -> u64 {
         self.stamped = Some((lane, key));
-        self.connections.entry(lane).or_default().arrived(key)
+        self.connections.entry(lane).or_insert_with(|| ConnectionStamps::new(&self.known)).arrived(key)
     }
 
     /// Closes the connection of the last request. Its repeat takes a new one.
@@ -284,8 +287,10 @@ impl SimTransactor {
                 sequence,
             };
             let content = (partition, sequence);
-            stamp =
-                self.arrived(RequestLane::Batches, StampKey::new(producer, RequestLane::Batches, content));
+            stamp = self.arrived(
+                RequestLane::Batches,
+                StampKey::new(Slot(0), producer, RequestLane::Batches, content),
+            );
             encode(writer, records, !self.is_modern, feature::NEWEST)
         };
         let stamp = (!self.is_modern).then_some(stamp);
@@ -312,7 +317,10 @@ impl SimTransactor {
             let connection = self.connections.entry(lane).or_default();
             match result {
                 Ok(Answer::Transaction(TransactionAnswer::Stamped { stamp, .. })) => {
-                    connection.accepted(key, stamp)
+                    connection.accepted(key, stamp);
+                    if once_in(context.rng, 2) {
+                        self.known.accepted(key, stamp);
+                    }
                 }
                 Err(Error::Transaction(TransactionError::OldStamp(stamp))) => {
                     return connection.refused(key, stamp);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hcube_api::Problem;
-use hcube_broker::stamps::{ConnectionStamps, RequestLane, StampKey, StampedRequest};
+use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey, StampedRequest};
 use hcube_broker::transaction::{
     ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
 };
@@ -17,8 +17,12 @@ use crate::service::broker::BrokerClient;
 use crate::service::error::valid_stamp;
 
 /// Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub(in crate::kafka) struct ConnectionTransactions(Arc<Mutex<Remembered>>);
+#[derive(Debug, Clone)]
+pub(in crate::kafka) struct ConnectionTransactions {
+    own: Arc<Mutex<Remembered>>,
+    /// Those of all connections.
+    known: Arc<Mutex<KnownStamps>>,
+}
 
 #[derive(Debug, Default)]
 struct Remembered {
@@ -39,7 +43,7 @@ impl Stamping {
     /// Records a refusal for the stamp, so that the repeat of the request gets a valid one.
     pub fn failed(&self, problem: &Problem) {
         if let Some(stamp) = valid_stamp(problem) {
-            self.connection.0.lock().stamps.refused(self.key, stamp);
+            self.connection.own.lock().stamps.refused(self.key, stamp);
         }
     }
 
@@ -53,12 +57,18 @@ impl Stamping {
         let change = TransactionChange::Stamped { producer: *producer, stamp: self.stamp, request };
         let answer = broker.transact(id, change).await.inspect_err(|problem| self.failed(problem))?;
         let TransactionAnswer::Stamped { stamp, .. } = answer else { return Ok(None) };
-        self.connection.0.lock().stamps.accepted(self.key, stamp);
+        self.connection.own.lock().stamps.accepted(self.key, stamp);
+        self.connection.known.lock().accepted(self.key, stamp);
         Ok(Some(stamp))
     }
 }
 
 impl ConnectionTransactions {
+    pub fn new(before: &KnownStamps, known: &Arc<Mutex<KnownStamps>>) -> Self {
+        let own = Remembered { stamps: ConnectionStamps::new(before), ..Remembered::default() };
+        Self { own: Arc::new(Mutex::new(own)), known: Arc::clone(known) }
+    }
+
     /// The transaction that a request names. A negative number or epoch becomes one that no producer has.
     pub async fn named(
         &self,
@@ -70,7 +80,7 @@ impl ConnectionTransactions {
         let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
         let mut id = broker.transactional_id(name.as_str(), AccessAction::Write)?;
         if let Some(private) = broker.caller.private_id(&id) {
-            let known = self.0.lock().user_id.clone();
+            let known = self.own.lock().user_id.clone();
             match known.filter(|(known, of)| *known == producer.number && [&id, &private].contains(&of)) {
                 Some((_, known)) => id = known,
                 None => {
@@ -78,7 +88,7 @@ impl ConnectionTransactions {
                     if state.is_some_and(|state| state.producer().number == producer.number) {
                         id = private;
                     }
-                    self.0.lock().user_id = Some((producer.number, id.clone()));
+                    self.own.lock().user_id = Some((producer.number, id.clone()));
                 }
             }
         }
@@ -93,9 +103,10 @@ impl ConnectionTransactions {
         lane: RequestLane,
         content: impl std::hash::Hash,
     ) -> Option<Stamping> {
-        (!transaction.joins && broker.handle.meta().feature_level >= feature::STAMPS).then(|| {
-            let key = StampKey::new(transaction.producer, lane, content);
-            Stamping { stamp: self.0.lock().stamps.arrived(key), key, connection: self.clone() }
+        let meta = broker.handle.meta();
+        (!transaction.joins && meta.feature_level >= feature::STAMPS).then(|| {
+            let key = StampKey::new(transaction.id.slot(meta.slots), transaction.producer, lane, content);
+            Stamping { stamp: self.own.lock().stamps.arrived(key), key, connection: self.clone() }
         })
     }
 
@@ -103,7 +114,7 @@ impl ConnectionTransactions {
     /// batches. Kafka is still ending the previous transaction then, and asks for a retry too. A refusal would end the producer.
     pub fn commit_code(&self, code: i16) -> i16 {
         let is_refused = code == i16::from(ErrorCode::InvalidTxnState);
-        let was_refused = std::mem::replace(&mut self.0.lock().has_refused_commit, is_refused);
+        let was_refused = std::mem::replace(&mut self.own.lock().has_refused_commit, is_refused);
         if is_refused && !was_refused { ErrorCode::ConcurrentTransactions.into() } else { code }
     }
 }

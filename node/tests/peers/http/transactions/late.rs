@@ -10,7 +10,9 @@ use super::*;
 impl Transactor {
     /// The same producer on another connection.
     async fn at(&self, cube: &TestHypercube, peer: usize) -> Self {
-        Self { client: connect(cube, peer).await, ..*self }
+        let mut client = connect(cube, peer).await;
+        client.brokers().await;
+        Self { client, ..*self }
     }
 
     async fn join(&mut self) -> ErrorCode {
@@ -46,14 +48,14 @@ async fn begin() -> (TestHypercube, Transactor) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_batches_of_an_aborted_transaction_stay_out_of_the_next_one() {
     let (cube, mut producer) = begin().await;
+    let mut left = [producer.at(&cube, 0).await, producer.at(&cube, 1).await, producer.at(&cube, 2).await];
     assert_eq!((producer.end(false).await, producer.join().await), (ErrorCode::None, ErrorCode::None));
-    for peer in 0..3 {
-        assert_eq!(producer.at(&cube, peer).await.write("t", "before").await, ErrorCode::NotEnoughReplicas);
+    for left in &mut left {
+        assert_eq!(left.write("t", "before").await, ErrorCode::NotEnoughReplicas);
     }
     assert_eq!(producer.write("t", "committed").await, ErrorCode::NotEnoughReplicas);
     assert_eq!(producer.write("t", "committed").await, ErrorCode::None, "its producer repeats it");
-    for peer in 0..3 {
-        let mut left = producer.at(&cube, peer).await;
+    for left in &mut left {
         assert_eq!(left.write_at("t", "behind", 1).await, ErrorCode::NotEnoughReplicas);
     }
     assert_eq!((producer.end(true).await, producer.join().await), (ErrorCode::None, ErrorCode::None));
@@ -77,7 +79,7 @@ async fn an_end_leaves_the_next_transaction_open() {
     let late = [left.end(true).await, left.end(false).await, left.join().await];
     assert_eq!(late, [ErrorCode::ConcurrentTransactions; 3]);
     assert_eq!(producer.write_at("t", "still open", 1).await, ErrorCode::None);
-    assert_eq!(producer.end(false).await, ErrorCode::None);
+    assert_eq!(producer.at(&cube, 1).await.end(false).await, ErrorCode::None, "this peer knows the stamp");
     assert!(values(&cube, "t").await.is_empty());
 }
 
