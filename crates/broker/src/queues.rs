@@ -95,11 +95,19 @@ impl Queues {
         self.all.insert(key, queue);
     }
 
-    /// Ends the wait of a request without records.
+    /// Ends the wait of a request without records. Changes that still wait for their entry have had no effect.
     pub fn end_consumer_wait(&mut self, cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         let request = consume_request(cx, id).expect("the consumer waits");
         let key = (shard, (request.topic.id, request.partition), request.group);
-        answer_consumer(cx, id, key, &self.all[&key].timers);
+        let call = &cx.calls[id];
+        if request.changes.is_empty() {
+            answer_consumer(cx, id, key, &self.all[&key].timers);
+        } else if call.deadline_ms > cx.env.now.mono_ms {
+            cx.calls.wake_at(id, u64::MAX);
+        } else {
+            let error = if call.may_be_executed { Error::OutcomeUnknown } else { Error::NoLeader };
+            cx.finish(id, Err(error));
+        }
     }
 
     /// Completes the requests whose changes are in the entry with this index and term.

@@ -190,7 +190,7 @@ mod tests {
     use crate::peer::Peer;
     use crate::peer::tests::{TestCluster, batch, publish};
     use crate::request::{Answer, Consume, Request, TopicRef};
-    use crate::{Config, RequestId};
+    use crate::{Config, Event, RequestId};
 
     struct Fixture {
         cluster: TestCluster,
@@ -247,6 +247,27 @@ mod tests {
             other => panic!("{other:?}"),
         };
         changes.iter().map(taken).collect()
+    }
+
+    #[test]
+    fn a_change_that_times_out_behind_another_entry_fails() {
+        let Fixture { mut cluster, topic, leader, key } = fixture(GroupOrder::Partition);
+        let seek = |to| {
+            let changes = vec![GroupChange::Seek { to }];
+            Request::Consume(Consume {
+                topic: topic.clone(),
+                partition: 0,
+                group: key.2,
+                changes,
+                take: None,
+            })
+        };
+        cluster.isolated.insert(leader);
+        cluster.send(leader, seek(3));
+        let id = RequestId(1_000);
+        cluster.event(leader, Event::Request { id, request: seek(7), timeout_ms: 100, connection: None });
+        cluster.tick();
+        assert_eq!(cluster.reply(id), Some(&Err(Error::NoLeader)));
     }
 
     #[test]
