@@ -17,11 +17,11 @@ EXPECTED = {
     r"\.(ClusterID|Port|Dir)$": "names of the installation",
     r"\.ErrorMessage$": "texts are our own",
     r"\.LeaderEpoch$": "there are no leader epochs",
-    r"valid: CreateTopics.*ReplicationFactor$": "it is the one that the hypercube has with enough peers",
     r"Produce.*LogStartOffset$": "producers only need it with UNKNOWN_PRODUCER_ID, and get it then",
     r"repeated: Produce.*LogAppendTime$": "Kafka returns the producer's time for a duplicate, and no time otherwise",
-    r"DescribeLogDirs.*(Size|Bytes)$": "a stored batch has 48 bytes more, and the size of the disk is not reported",
+    r"DescribeLogDirs.*(Size|Bytes)$": "a stored batch has 48 bytes more, and the space of the disk changes",
     r"Configs\[(retention\.ms|max\.message\.bytes|flush.*|message\.timestamp\.after.*|min\.insync.*)\]": "other defaults",
+    r"Configs\[(errors\.deadletterqueue|max\.decompressed|remote\.copy\.lag)\.": "settings of Kafka 4.4, which this broker lacks",
 }
 # The oldest and the newest version that names topics.
 VERSIONS = {
@@ -30,7 +30,7 @@ VERSIONS = {
     "SyncGroup": (0, 5), "DescribeGroups": (0, 6), "ListGroups": (0, 5), "CreateTopics": (2, 7), "DeleteTopics": (1, 6),
     "DeleteRecords": (0, 2), "InitProducerID": (0, 5), "DescribeConfigs": (1, 4), "CreatePartitions": (0, 3),
     "DeleteGroups": (0, 2), "IncrementalAlterConfigs": (0, 1), "AlterConfigs": (0, 2), "OffsetDelete": (0, 0),
-    "DescribeCluster": (0, 2), "DescribeLogDirs": (1, 4), "DescribeACLs": (1, 3),
+    "DescribeCluster": (0, 2), "DescribeLogDirs": (1, 4), "DescribeACLs": (1, 3), "AlterPartitionAssignments": (0, 0),
 }  # fmt: skip
 # Random values. Only whether they are there is compared.
 RANDOM = {"TopicID", "MemberID", "LeaderID", "ProducerID"}
@@ -114,6 +114,8 @@ class Conversation:
         time.sleep(APPLY_SECONDS)
         for topic in [self.topic, "none", "a b"]:
             self.call(topic, "Metadata", Topics=[{"Topic": topic}])
+        for step, replicas in {"as it is": [0], "unknown broker": [9], "cancel": None}.items():
+            self.call(step, "AlterPartitionAssignments", Topics=self.partition(Replicas=replicas))
         self.call("all", "DescribeCluster")
         self.call("all", "DescribeACLs", ResourceType="ANY", ResourcePatternType="ANY", Operation="ANY", PermissionType="ANY")
 

@@ -34,14 +34,16 @@ LEFT_OUT = {
         "planCluster listConnections describeSettings DescribeCluster",
     "reports bytes, which depend on the storage format": "measureTopic DescribeLogDirs",
     "only with --tls or --tenants": "checkAccess exchangeToken SaslHandshake SaslAuthenticate",
-    "has a constant response": "ListPartitionReassignments DescribeClientQuotas AlterClientQuotas",
+    "has a constant response": "ListPartitionReassignments",
     "users have no HTTP, which the views need; tests/kafka/acls.py compares their rights with Kafka":
         "listUsers DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials",
     "a transport of the Rust client, which `hcube verify` checks": "publishStream",
     "reports ranges of offsets and timers; the model compares the number in flight": "listDeliveries",
     "the model compares the effects of settings, and changes them incrementally": "DescribeConfigs AlterConfigs",
     "lists groups without offsets for an unspecified time": "ListGroups",
-    "confluent-kafka cannot send it": "OffsetDelete DescribeProducers DescribeTransactions ListTransactions",
+    "confluent-kafka cannot send it":
+        "OffsetDelete DescribeProducers DescribeTransactions ListTransactions "
+        "AlterPartitionReassignments DescribeClientQuotas AlterClientQuotas",
 }
 
 

@@ -10,6 +10,7 @@ mod acl;
 mod action;
 mod authorize;
 mod change;
+mod client_quota;
 mod codec;
 mod decision;
 mod grant;
@@ -31,6 +32,7 @@ pub use acl::{Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet,
 pub use action::{AccessAction, NameOwner, Resource, Right};
 pub use authorize::{Allowed, Denied, Rule, TargetTopic};
 pub use change::{AccessChange, AccessTooLarge};
+pub use client_quota::{ClientQuotaChange, ClientQuotaKey, ClientQuotas};
 pub(crate) use codec::read_owner;
 pub(crate) use decision::Authorizer;
 pub use decision::{AccessRefusal, Permit, PermitReason};

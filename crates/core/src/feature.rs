@@ -84,6 +84,9 @@ pub const LOSSES: u32 = 5;
 /// An upload replaces single objects of the archive, instead of their whole slot.
 pub const ARCHIVE_REPAIR: u32 = 5;
 
+/// Users have [`ClientQuotas`](crate::access::ClientQuotas), in the log and the snapshots of the metadata shard.
+pub const CLIENT_QUOTAS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -164,10 +164,10 @@ fn parse(creation: &AclCreation) -> Result<Acl, Problem> {
     };
     let detail = if creation.host.as_str() != ALL_HOSTS {
         "load balancers hide the addresses of clients; use the host *, and a firewall or a NetworkPolicy"
-    } else if !acl.principal.contains(':') {
-        "write the principal as User:NAME"
-    } else if acl.name.is_empty() || acl.name.len().max(acl.principal.len()) > TEXT_BYTES_MAX {
-        "the names of the resource and of the principal have 1 to 32,767 bytes"
+    } else if !acl.is_for_users() {
+        "ACLs apply only to User:NAME, with a name of 1 to 255 bytes, and to User:*; a token has its own rights, and `hcube block` stops it"
+    } else if acl.name.is_empty() || acl.name.len() > TEXT_BYTES_MAX {
+        "the name of the resource has 1 to 32,767 bytes"
     } else if acl.resource == AclResource::Cluster && acl.name != CLUSTER_NAME {
         "the name of the cluster is kafka-cluster"
     } else {

@@ -1,5 +1,7 @@
 //! The settings that a peer reports as a broker. Health checks and administration tools decide by them.
 
+use std::time::Duration;
+
 use hcube_coordinator::entry::UNUSED_MS;
 use hcube_coordinator::{classic, consumer};
 use hcube_core::topic::KAFKA_GROUPS_PARTITIONS;
@@ -8,7 +10,7 @@ use super::fetch::RESPONSE_BYTES_MAX;
 use super::frame::{IDLE_TIMEOUT, REQUEST_BYTES_MAX};
 use super::request::KafkaContext;
 use crate::service::kafka_groups::METADATA_BYTES_MAX;
-use crate::service::topics::topic_settings::ValueKind::{Boolean, Choice, Int, List, Long};
+use crate::service::topics::topic_settings::ValueKind::{Boolean, Int, List, Long, Text};
 use crate::service::topics::topic_settings::{DescribedSetting, TopicSettings};
 
 /// Settings of topics, and the settings of brokers that have their defaults.
@@ -37,6 +39,28 @@ const DEFAULTS: [(&str, &str); 22] = [
     ("unclean.leader.election.enable", "unclean.leader.election.enable"),
 ];
 
+/// The setting of brokers that has the default for a setting of topics.
+pub(super) fn default_of(setting: &DescribedSetting) -> Option<DescribedSetting> {
+    let (_, name) = DEFAULTS.iter().find(|(of_topic, _)| *of_topic == setting.name)?;
+    let value = if setting.is_default { &setting.value } else { setting.default_value() };
+    Some(DescribedSetting { name, kind: setting.kind, value: value.to_owned(), is_default: true })
+}
+
+/// The settings of each group.
+pub(super) fn of_groups() -> Vec<DescribedSetting> {
+    let times = [
+        ("consumer.heartbeat.interval.ms", consumer::INTERVAL),
+        ("consumer.session.timeout.ms", consumer::SESSION),
+    ];
+    let describe = |(name, time): (_, Duration)| DescribedSetting {
+        name,
+        kind: Int(0),
+        value: time.as_millis().to_string(),
+        is_default: true,
+    };
+    times.map(describe).into()
+}
+
 /// The settings of the broker with this id. An empty one stands for all brokers.
 pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting> {
     let meta = context.broker.handle.meta();
@@ -44,7 +68,7 @@ pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting
     let brokers = if context.shared_address.is_some() { 1 } else { meta.members.len() };
     let replicas = usize::from(meta.replication).min(brokers);
     let majority = replicas / 2 + 1;
-    let (int, long, text) = (Int(0), Long(-1), Choice(&[]));
+    let (int, long, text) = (Int(0), Long(-1), Text);
     // Tools show and manage ACLs only if there is an authorizer.
     let has_acls = context.broker.caller.is_user() || context.broker.caller.is_administrator();
     let authorizer = if has_acls { "org.apache.kafka.metadata.authorizer.StandardAuthorizer" } else { "" };
@@ -82,10 +106,7 @@ pub(super) fn describe(context: &KafkaContext, id: &str) -> Vec<DescribedSetting
     let own =
         own.into_iter().map(|(name, kind, value)| DescribedSetting { name, kind, value, is_default: true });
     let of_topics = TopicSettings::default();
-    let defaults = of_topics.describe().filter_map(|setting| {
-        let (_, name) = DEFAULTS.iter().find(|(of_topic, _)| *of_topic == setting.name)?;
-        Some(DescribedSetting { name, ..setting })
-    });
+    let defaults = of_topics.describe().filter_map(|setting| default_of(&setting));
     let mut all: Vec<_> = own.chain(defaults).collect();
     all.retain(|setting| !(id.is_empty() && matches!(setting.name, "broker.id" | "node.id")));
     all.sort_by_key(|setting| setting.name);

@@ -22,7 +22,7 @@ use super::names::{TopicKey, is_reserved, uuid};
 use super::operations::{self, NO_OPERATIONS};
 use super::request::KafkaContext;
 use super::topics::create_on_first_use;
-use super::{groups, transactions};
+use super::{groups, replicas, transactions};
 use crate::service::access::connection::SharedAddress;
 use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::cluster::member_status::MemberStates;
@@ -31,6 +31,10 @@ use crate::service::limits::response_memory::PARTITION_BYTES;
 /// The kinds of a coordinator's key: the name of a consumer group, and a transactional ID.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+
+/// The kinds of endpoints that a client can ask for.
+const BROKERS: i8 = 1;
+const CONTROLLERS: i8 = 2;
 
 /// The id of the only broker of a client that reaches all peers at one address.
 const SHARED_ID: i32 = 0;
@@ -101,6 +105,15 @@ impl<'c> Brokers<'c> {
         }
     }
 
+    /// Also knows the leaders of shards without a replica on this peer.
+    async fn with_leaders(context: &'c KafkaContext) -> Self {
+        let reported_leaders = match context.shared_address {
+            Some(_) => BTreeMap::new(),
+            None => context.service.reported_leaders.get(&context.broker).await,
+        };
+        Self { reported_leaders, ..Self::new(context) }
+    }
+
     fn all(&self) -> Vec<Broker> {
         match self.shared {
             Some(address) => vec![Broker::shared(address)],
@@ -116,8 +129,12 @@ impl<'c> Brokers<'c> {
         Some(if self.shared.is_some() { SHARED_ID } else { member.vertex.0.into() })
     }
 
-    /// The leader of a shard, or else a peer that is up and forwards requests to the next one. Clients leave a draining peer early.
     fn leader(&self, shard: ShardId) -> i32 {
+        self.id_of(self.leading_node(shard)).unwrap_or_default()
+    }
+
+    /// The leader of a shard, or else a peer that is up and forwards requests to the next one. Clients leave a draining peer early.
+    fn leading_node(&self, shard: ShardId) -> NodeId {
         let ClusterView { status, meta, .. } = &self.view;
         let local = status.shards.get(&shard).and_then(|local| local.leader);
         let known = local.or(self.reported_leaders.get(&shard).copied()).or(self.view.leader(shard));
@@ -140,17 +157,61 @@ impl<'c> Brokers<'c> {
         };
         let first =
             members.min_by_key(|member| (refuses(member.node), member.status == NodeStatus::Draining));
-        self.id_of(first.map_or(status.node, |member| member.node)).unwrap_or_default()
+        first.map_or(status.node, |member| member.node)
     }
+
+    fn partition(&self, topic: &Topic, partition: u16) -> MetadataResponsePartition {
+        let meta = &self.view.meta;
+        let shard = slot_of(&topic.name, partition, meta.slots).into();
+        let leader = self.leading_node(shard);
+        let declared = replicas::declared(meta, topic.id);
+        let nodes = meta.placement_of(shard).map(|placement| replicas::listed(placement, leader, declared));
+        let ids = |is_wanted: fn(bool) -> bool| {
+            let nodes = nodes.iter().flatten().filter(|node| is_wanted(self.down.contains(node)));
+            nodes.filter_map(|node| self.id_of(*node)).collect()
+        };
+        MetadataResponsePartition::default()
+            .with_partition_index(partition.into())
+            .with_leader_id(self.id_of(leader).unwrap_or_default())
+            .with_leader_epoch(-1)
+            .with_replica_nodes(ids(|_| true))
+            .with_isr_nodes(ids(|is_down| !is_down))
+            .with_offline_replicas(ids(|is_down| is_down))
+    }
+}
+
+/// The brokers that the metadata lists for each partition.
+pub(super) async fn listed_replicas(context: &KafkaContext, topic: &Topic) -> Vec<Vec<i32>> {
+    let brokers = Brokers::with_leaders(context).await;
+    (0..topic.partitions).map(|partition| brokers.partition(topic, partition).replica_nodes).collect()
+}
+
+/// Whether a broker has this id, even if it is down.
+pub(super) fn is_broker(context: &KafkaContext, id: i32) -> bool {
+    context.shared_address.is_some() && id == SHARED_ID
+        || context.broker.handle.meta().members.values().any(|member| i32::from(member.vertex.0) == id)
 }
 
 pub(super) async fn describe(
     context: KafkaContext,
     request: DescribeClusterRequestData,
 ) -> DescribeClusterResponseData {
+    if request.endpoint_type != BROKERS {
+        let is_known = request.endpoint_type == CONTROLLERS;
+        let code =
+            if is_known { ErrorCode::MismatchedEndpointType } else { ErrorCode::UnsupportedEndpointType };
+        let detail = "peers are brokers, without a port for controllers; use bootstrap.servers";
+        return DescribeClusterResponseData::default()
+            .with_error_code(code.into())
+            .with_error_message(Some(KafkaString::from_static(detail)));
+    }
     let brokers = Brokers::new(&context);
-    let all = brokers.all().into_iter().map(|Broker { id, host, port, rack }| {
-        DescribeClusterBroker::default().with_broker_id(id).with_host(host).with_port(port).with_rack(rack)
+    let down = brokers.down.iter().filter(|_| request.include_fenced_brokers);
+    let down = down.filter_map(|node| Broker::new(brokers.view.meta.members.get(node)?, brokers.port_offset));
+    let all = brokers.all().into_iter().map(|up| (up, false)).chain(down.map(|down| (down, true)));
+    let all = all.map(|(Broker { id, host, port, rack }, is_fenced)| {
+        let broker = DescribeClusterBroker::default().with_broker_id(id).with_is_fenced(is_fenced);
+        broker.with_host(host).with_port(port).with_rack(rack)
     });
     DescribeClusterResponseData::default()
         .with_endpoint_type(request.endpoint_type)
@@ -263,14 +324,8 @@ pub(super) async fn metadata(
     version: i16,
 ) -> MetadataResponseData {
     request.topics.take_if(|topics| version == 0 && topics.is_empty());
-    let names_leaders =
-        context.shared_address.is_none() && request.topics.as_ref().is_none_or(|all| !all.is_empty());
-    let reported_leaders = if names_leaders {
-        context.service.reported_leaders.get(&context.broker).await
-    } else {
-        BTreeMap::new()
-    };
-    let brokers = Brokers { reported_leaders, ..Brokers::new(&context) };
+    let names_leaders = request.topics.as_ref().is_none_or(|all| !all.is_empty());
+    let brokers = if names_leaders { Brokers::with_leaders(&context).await } else { Brokers::new(&context) };
     let mut topics: Vec<_> = match request.topics {
         Some(wanted) => {
             let mut topics = Vec::with_capacity(wanted.len());
@@ -351,31 +406,13 @@ fn describe_topic(context: &KafkaContext, brokers: &Brokers<'_>, topic: &Topic) 
         // Consumers of all topics leave it out.
         .with_is_internal(topic.name.as_str() == KAFKA_GROUPS)
         .with_topic_authorized_operations(NO_OPERATIONS);
-    if let Err(problem) = context.broker.memory.add(PARTITION_BYTES * usize::from(topic.partitions)) {
+    // Two lists have the id of each replica.
+    let declared = replicas::declared(&brokers.view.meta, topic.id).unwrap_or_default();
+    let bytes = PARTITION_BYTES
+        + 2 * size_of::<i32>() * usize::from(declared.saturating_sub(brokers.view.meta.replication));
+    if let Err(problem) = context.broker.memory.add(bytes * usize::from(topic.partitions)) {
         return described.with_error_code(error::code_or(&problem, ErrorCode::LeaderNotAvailable));
     }
-    let view = &brokers.view;
-    let partitions = (0..topic.partitions).map(|partition| {
-        let shard = slot_of(&topic.name, partition, view.meta.slots).into();
-        let placement = view.meta.placement_of(shard);
-        let leader = brokers.leader(shard);
-        let ids = |is_wanted: fn(bool) -> bool| {
-            let nodes =
-                placement.into_iter().flat_map(|placement| placement.replicas()).map(|replica| replica.node);
-            let nodes = nodes.filter(|node| is_wanted(brokers.down.contains(node)));
-            let mut ids: Vec<i32> = nodes.filter_map(|node| brokers.id_of(node)).collect();
-            ids.dedup();
-            // Monitors take the first replica for the preferred leader.
-            ids.sort_by_key(|id| *id != leader);
-            ids
-        };
-        MetadataResponsePartition::default()
-            .with_partition_index(partition.into())
-            .with_leader_id(leader)
-            .with_leader_epoch(-1)
-            .with_replica_nodes(ids(|_| true))
-            .with_isr_nodes(ids(|is_down| !is_down))
-            .with_offline_replicas(ids(|is_down| is_down))
-    });
-    described.with_partitions(partitions.collect())
+    described
+        .with_partitions((0..topic.partitions).map(|partition| brokers.partition(topic, partition)).collect())
 }

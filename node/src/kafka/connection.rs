@@ -27,6 +27,7 @@ use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
 use super::librdkafka;
 use super::login::KafkaLogin;
 use super::produce::ProducerConnection;
+use super::quotas::limits::UserLimits;
 use super::redirect::ClientRedirects;
 use super::request::{
     ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
@@ -234,9 +235,12 @@ impl KafkaConnection {
         let admitted = login.admit().await;
         let Session { broker, mut resources, .. } =
             admitted.map_err(|problem| self.refuse(&mut request, problem))?;
+        let broker = broker.map_err(|problem| self.refuse(&mut request, problem))?;
+        let quotas = UserLimits::new(&self.client.limits, &broker);
         let mut context = KafkaContext {
             service: Arc::clone(&self.service),
-            broker: broker.map_err(|problem| self.refuse(&mut request, problem))?,
+            broker,
+            quotas: quotas.clone(),
             client: self.client.remote,
             client_id: std::mem::take(&mut request.client_id),
             shared_address: self.shared_address.clone(),
@@ -245,7 +249,7 @@ impl KafkaConnection {
             redirects: producer.redirects.clone(),
             early_commits: early_commits.clone(),
         };
-        request.throttle = throttle.request_delay(&context.broker);
+        request.throttle = quotas.admit(request.key).await.max(throttle.request_delay(&context.broker));
         let upload = match request.key {
             ApiKey::Produce => {
                 while let Some(delay) = throttle.publish_delay(&context.broker) {
@@ -256,7 +260,7 @@ impl KafkaConnection {
                 }
                 let delay = throttle.count_publish(&context.broker, request.body.len());
                 request.throttle = request.throttle.max(delay);
-                let upload = producer.upload(&context.broker, &mut request).await;
+                let upload = quotas.timed(producer.upload(&context.broker, &mut request)).await;
                 Some(upload.map_err(|error| self.unreadable(error))?)
             }
             _ => None,
@@ -278,8 +282,10 @@ impl KafkaConnection {
                 Some(upload) => request.produce(upload).await.map(Vec::from_iter),
                 None => {
                     let parts = match consumer {
-                        Some(consumer) => consumer.fetch(&mut request, &context, &mut resources.memory).await,
-                        None => request.serve(context).await.map(|bytes| vec![bytes]),
+                        Some(consumer) => {
+                            quotas.timed(consumer.fetch(&mut request, &context, &mut resources.memory)).await
+                        }
+                        None => quotas.timed(request.serve(context)).await.map(|bytes| vec![bytes]),
                     };
                     parts.map_err(|Unanswered(problem)| {
                         request.outcome.fail(problem.status);

@@ -6,18 +6,18 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddPartitionsToTxnRequestData, AlterClientQuotasRequestData,
-    AlterConfigsRequestData, AlterUserScramCredentialsRequestData, ApiKey, ConsumerGroupDescribeRequestData,
-    ConsumerGroupHeartbeatRequestData, CreateAclsRequestData, CreatePartitionsRequestData,
-    CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData, DeleteRecordsRequestData,
-    DeleteTopicsRequestData, DescribeAclsRequestData, DescribeClientQuotasRequestData,
-    DescribeClusterRequestData, DescribeConfigsRequestData, DescribeGroupsRequestData,
-    DescribeLogDirsRequestData, DescribeProducersRequestData, DescribeTransactionsRequestData,
-    DescribeUserScramCredentialsRequestData, EndTxnRequestData, FindCoordinatorRequestData,
-    HeartbeatRequestData, IncrementalAlterConfigsRequestData, InitProducerIdRequestData,
-    JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData, ListOffsetsRequestData,
-    ListPartitionReassignmentsRequestData, ListTransactionsRequestData, MetadataRequestData,
-    OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData, SyncGroupRequestData,
-    TxnOffsetCommitRequestData,
+    AlterConfigsRequestData, AlterPartitionReassignmentsRequestData, AlterUserScramCredentialsRequestData,
+    ApiKey, ConsumerGroupDescribeRequestData, ConsumerGroupHeartbeatRequestData, CreateAclsRequestData,
+    CreatePartitionsRequestData, CreateTopicsRequestData, DeleteAclsRequestData, DeleteGroupsRequestData,
+    DeleteRecordsRequestData, DeleteTopicsRequestData, DescribeAclsRequestData,
+    DescribeClientQuotasRequestData, DescribeClusterRequestData, DescribeConfigsRequestData,
+    DescribeGroupsRequestData, DescribeLogDirsRequestData, DescribeProducersRequestData,
+    DescribeTransactionsRequestData, DescribeUserScramCredentialsRequestData, EndTxnRequestData,
+    FindCoordinatorRequestData, HeartbeatRequestData, IncrementalAlterConfigsRequestData,
+    InitProducerIdRequestData, JoinGroupRequestData, LeaveGroupRequestData, ListGroupsRequestData,
+    ListOffsetsRequestData, ListPartitionReassignmentsRequestData, ListTransactionsRequestData,
+    MetadataRequestData, OffsetCommitRequestData, OffsetDeleteRequestData, OffsetFetchRequestData,
+    SyncGroupRequestData, TxnOffsetCommitRequestData,
 };
 
 use super::decoded_size;
@@ -28,7 +28,7 @@ use super::outcome::KafkaResponse as _;
 use super::produce::Upload;
 use super::request::{KafkaContext, KafkaRequest};
 use super::{
-    acls, cluster, log_dirs, offsets, produce, reassignments, settings, topics, transactions, users,
+    acls, cluster, log_dirs, offsets, produce, quotas, reassignments, settings, topics, transactions, users,
 };
 
 impl KafkaRequest {
@@ -80,13 +80,16 @@ impl KafkaRequest {
             ApiKey::DescribeAcls => serve!(DescribeAclsRequestData, acls::describe),
             ApiKey::CreateAcls => serve!(CreateAclsRequestData, acls::create),
             ApiKey::DeleteAcls => serve!(DeleteAclsRequestData, acls::delete),
-            ApiKey::DescribeClientQuotas => serve!(DescribeClientQuotasRequestData, users::describe_quotas),
-            ApiKey::AlterClientQuotas => serve!(AlterClientQuotasRequestData, users::alter_quotas),
+            ApiKey::DescribeClientQuotas => serve!(DescribeClientQuotasRequestData, quotas::describe),
+            ApiKey::AlterClientQuotas => serve!(AlterClientQuotasRequestData, quotas::alter),
             ApiKey::AlterUserScramCredentials => {
                 serve!(AlterUserScramCredentialsRequestData, users::alter_credentials)
             }
             ApiKey::DescribeUserScramCredentials => {
                 serve!(DescribeUserScramCredentialsRequestData, users::describe_credentials)
+            }
+            ApiKey::AlterPartitionReassignments => {
+                serve!(AlterPartitionReassignmentsRequestData, reassignments::alter)
             }
             ApiKey::ListPartitionReassignments => {
                 serve!(ListPartitionReassignmentsRequestData, reassignments::list)

@@ -88,6 +88,8 @@ requests! {
     AddPartitionsToTxnRequestData => |request| nested(&request.v3_and_below_topics, |topic| topic.partitions.len()),
     CreateTopicsRequestData => |request| SETTINGS_BYTES * request.topics.len(),
     DeleteTopicsRequestData => |request| named(&request.topics) + named(&request.topic_names),
+    // Each partition may have an error message.
+    AlterPartitionReassignmentsRequestData => |request| 3 * nested(&request.topics, |topic| topic.partitions.len()),
     CreatePartitionsRequestData => |request| named(&request.topics),
     DescribeConfigsRequestData | AlterConfigsRequestData | IncrementalAlterConfigsRequestData
         => |request| named(&request.resources),

@@ -5,6 +5,7 @@ use hcube_api::{Code, Problem};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 
+use super::quotas::limits::MUTATION_RATE;
 use crate::service::access::caller::{
     REFUSED_CLUSTER, REFUSED_GROUP, REFUSED_TRANSACTIONAL_ID, RESERVED_TOPIC,
 };
@@ -69,6 +70,9 @@ impl KafkaError {
 
 /// The error code for a change of a topic.
 pub(super) fn code(problem: &Problem) -> i16 {
+    if has_reason(problem, MUTATION_RATE) {
+        return ErrorCode::ThrottlingQuotaExceeded.into();
+    }
     code_or(problem, ErrorCode::NotEnoughReplicas)
 }
 
@@ -151,6 +155,7 @@ pub(super) fn settings_code(problem: &Problem) -> i16 {
     match problem.extra.get("setting").and_then(|setting| setting.as_str()) {
         Some("partitions") => ErrorCode::InvalidPartitions.into(),
         Some("replicas") => ErrorCode::InvalidReplicationFactor.into(),
+        Some("assignment") => ErrorCode::InvalidReplicaAssignment.into(),
         Some(_) => ErrorCode::InvalidConfig.into(),
         None => code(problem),
     }
@@ -189,6 +194,7 @@ pub(super) fn status(code: i16) -> u16 {
         Kafka::OffsetOutOfRange => Code::OffsetOutOfRange,
         Kafka::KafkaStorageError => Code::DiskFull,
         Kafka::PolicyViolation | Kafka::GroupMaxSizeReached => Code::LimitReached,
+        Kafka::ThrottlingQuotaExceeded => Code::TooManyRequests,
         Kafka::RequestTimedOut => Code::Timeout,
         Kafka::UnknownServerError => Code::Internal,
         other if other.is_retriable() => Code::NoLeader,

@@ -66,6 +66,11 @@ impl ConsumerConnection {
             reader.read(polls, request.began.into()).await.into_iter().map(|read| reserve(memory, read));
         let fetched = decided.into_iter().filter_map(|decided| decided.or_else(|| read.next()));
         let topics = changes(&mut session, fetched);
+        let bytes = topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, fetched)| match fetched {
+            FetchedPartition::Records(chunk) => chunk.batch_bytes(),
+            _ => 0,
+        });
+        request.throttle = request.throttle.max(context.quotas.count_fetch(bytes.sum()));
         let parts = response::encode(request, Ok(session.id), &topics);
         slot.put(session);
         Ok(parts?)
@@ -128,7 +133,7 @@ async fn plan<'c>(
         positions,
         mode: ProbeMode { isolation, may_lag: wait_ms > 0 || replicas.may_lag() },
         bytes_min: size(request.min_bytes),
-        bytes_max: size(request.max_bytes.clamp(1, RESPONSE_BYTES_MAX)),
+        bytes_max: size(request.max_bytes.clamp(1, RESPONSE_BYTES_MAX)).min(context.quotas.fetch_bytes_max()),
         timeout: Duration::from_millis(wait_ms).min(WAIT_MAX),
     };
     (reader, decided)

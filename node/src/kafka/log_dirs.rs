@@ -26,12 +26,10 @@ pub(super) async fn describe(
     if let Err(problem) = context.broker.authorize(AccessAction::Describe, Resource::Cluster) {
         return DescribeLogDirsResponseData::default().with_error_code(super::error::code(&problem));
     }
-    let wanted: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
-        topics
-            .into_iter()
-            .map(|topic| (topic.topic.to_string(), topic.partitions.into_iter().collect()))
-            .collect()
-    });
+    let mut named: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+    for topic in request.topics.iter().flatten() {
+        named.entry(topic.topic.as_str()).or_default().extend(&topic.partitions);
+    }
     let meta = context.broker.handle.meta();
     let node = context.broker.handle.node();
     // The only broker behind a gateway has all partitions.
@@ -45,9 +43,8 @@ pub(super) async fn describe(
         }
         let mut partitions = Vec::new();
         for partition in 0..topic.partitions {
-            let is_wanted = wanted.as_ref().is_none_or(|wanted| {
-                wanted.get(topic.name.as_str()).is_some_and(|it| it.contains(&partition.into()))
-            });
+            let is_wanted = request.topics.is_none()
+                || named.get(topic.name.as_str()).is_some_and(|it| it.contains(&partition.into()));
             if is_wanted
                 && meta.placement_of(slot_of(&topic.name, partition, meta.slots).into()).is_some_and(is_here)
             {
@@ -64,7 +61,12 @@ pub(super) async fn describe(
             topics.push(named.with_partitions(sizes.into_iter().flatten().collect()));
         }
     }
-    let directory = DescribeLogDirsResult::default().with_log_dir(KafkaString::from_static("/hcube"));
+    let mut directory = DescribeLogDirsResult::default().with_log_dir(KafkaString::from_static("/hcube"));
+    let disk = context.broker.request(ask::NodeDisk { node }).await;
+    if let Some(space) = disk.ok().and_then(|disk| disk.answer.space) {
+        directory.total_bytes = space.total_bytes.cast_signed();
+        directory.usable_bytes = space.free_bytes.cast_signed();
+    }
     DescribeLogDirsResponseData::default().with_results(vec![directory.with_topics(topics)])
 }
 

@@ -1,7 +1,7 @@
 //! Logs a client in with SASL, and admits its requests with that token or as that user.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,12 +30,16 @@ const QUOTA_TIMEOUT: Duration = Duration::from_secs(30);
 /// A login with an unknown token waits this long for new access rules. The token may have been created a moment ago, through
 /// another peer. Each refused password waits as long, so that the time does not reveal which users exist.
 const NEW_TOKEN_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest session that a client is given. Timers of Node.js overflow after 24 days, and then fire at once.
+const SESSION_MAX: Duration = Duration::from_hours(24);
 
 /// The login of a connection.
 pub(super) struct KafkaLogin<'c> {
     service: &'c Service,
     client: &'c ClientConnection,
     state: Mutex<LoginState>,
+    /// The mechanism and the identity of the first successful login.
+    first: OnceLock<(Mechanism, String)>,
 }
 
 #[derive(Default)]
@@ -56,7 +60,12 @@ impl<'c> KafkaLogin<'c> {
     /// `user` is the sender of requests before any login.
     pub fn new(service: &'c Service, client: &'c ClientConnection, user: Option<UserName>) -> Self {
         let user = user.map(|name| Arc::new(Caller::user(name, None)));
-        Self { service, client, state: Mutex::new(LoginState { user, ..LoginState::default() }) }
+        Self {
+            service,
+            client,
+            state: Mutex::new(LoginState { user, ..LoginState::default() }),
+            first: OnceLock::new(),
+        }
     }
 
     /// Serves `SaslHandshake`.
@@ -105,8 +114,9 @@ impl<'c> KafkaLogin<'c> {
         let response = match step {
             Ok((message, caller)) => {
                 // Clients send a new token before this time has passed.
-                let lifetime_ms =
-                    caller.and_then(|caller| caller.lifetime()).map_or(0, |lifetime| lifetime.as_millis());
+                let lifetime_ms = caller
+                    .and_then(|caller| caller.lifetime())
+                    .map_or(0, |lifetime| lifetime.min(SESSION_MAX).as_millis().max(1));
                 response
                     .with_auth_bytes(message)
                     .with_session_lifetime_ms(i64::try_from(lifetime_ms).unwrap_or(i64::MAX))
@@ -164,15 +174,7 @@ impl<'c> KafkaLogin<'c> {
 
     async fn check_password(&self, exchange: &ScramExchange, message: &[u8]) -> Result<LoginStep, Problem> {
         let handle = self.service.member()?;
-        let verified = self.service.access_control.as_ref().and_then(|control| {
-            let verify = || exchange.finish(message).ok_or(());
-            control.failed_logins.lock().attempt(
-                self.client.remote,
-                exchange.user.name(),
-                Instant::now().into_std(),
-                verify,
-            )
-        });
+        let verified = self.verify(exchange, message).await;
         if !matches!(verified, Some(Ok(_))) {
             sleep(NEW_TOKEN_TIMEOUT).await;
         }
@@ -191,10 +193,36 @@ impl<'c> KafkaLogin<'c> {
                 let user = Caller::user(exchange.user.clone(), Some(since));
                 let user = Arc::new(user.expiring(self.service.config.access.reauthentication_ms));
                 let session = self.admit_sender(SenderProof::User(&user)).await?;
+                self.check_repeated(Mechanism::Scram(exchange.mechanism), &user)?;
                 self.state().user = Some(user);
                 Ok((response.into(), Some(session.caller)))
             }
         }
+    }
+
+    /// Checks the proof when its turn has come. `None` if too many logins wait.
+    async fn verify(&self, exchange: &ScramExchange, message: &[u8]) -> Option<Result<(u64, String), ()>> {
+        let logins = &self.service.access_control.as_ref()?.failed_logins;
+        let turn =
+            logins.lock().reserve(self.client.remote, exchange.user.name(), Instant::now().into_std())?;
+        if !turn.wait.is_zero() {
+            sleep(turn.wait).await;
+        }
+        Some(exchange.finish(message).inspect(|_| logins.lock().succeeded(&turn)).ok_or(()))
+    }
+
+    /// As in Kafka, a connection keeps the mechanism and the identity of its first login.
+    fn check_repeated(&self, mechanism: Mechanism, caller: &Caller) -> Result<(), Problem> {
+        let login = (mechanism, caller.name());
+        let first = self.first.get_or_init(|| login.clone());
+        if *first == login {
+            return Ok(());
+        }
+        let (mechanism, name) = first;
+        Err(unauthorized(&format!(
+            "this connection has logged in as {name} with {}; use a new connection for another login",
+            mechanism.name()
+        )))
     }
 
     async fn log_in(&self, mechanism: Mechanism, message: &[u8]) -> Result<Arc<Caller>, Problem> {
@@ -208,6 +236,13 @@ impl<'c> KafkaLogin<'c> {
             }
             (admitted, _) => admitted?,
         };
+        let name = session.caller.name();
+        if mechanism.acts_as(message).is_some_and(|other| other != name.as_bytes()) {
+            return Err(unauthorized(&format!(
+                "{name} cannot act as another identity; send no authorization ID"
+            )));
+        }
+        self.check_repeated(mechanism, &session.caller)?;
         self.state().token = token.to_vec();
         Ok(session.caller)
     }

@@ -168,6 +168,10 @@ responses! { |response, outcome|
     OffsetCommitResponseData => {
         partitions!(outcome, response.topics, partitions, add_topic(name, topic_id));
     }
+    AlterPartitionReassignmentsResponseData => {
+        outcome.add(response.error_code);
+        partitions!(outcome, response.responses, partitions, add_named(name));
+    }
     OffsetDeleteResponseData => {
         outcome.add(response.error_code);
         partitions!(outcome, response.topics, partitions, add_named(name));

@@ -10,6 +10,7 @@ use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Placement, Topic};
 use hcube_core::topic::slot_of;
 
+use super::replicas;
 use super::request::KafkaContext;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::cluster_view::ClusterView;
@@ -52,7 +53,11 @@ impl<'r> ReplicaChoice<'r> {
         let node = match view.status.shards.get(&shard) {
             Some(local) if is_wanted(&own) && (local.is_fresh || local.leader == Some(own)) => return None,
             Some(local) if local.leader == Some(own) => {
-                let wanted: Vec<NodeId> = local.fresh_followers.iter().copied().filter(is_wanted).collect();
+                // The Java client only follows to a replica that the metadata lists.
+                let declared = replicas::declared(&view.meta, topic.id);
+                let listed = replicas::listed(view.meta.placement_of(shard)?, own, declared);
+                let followers = local.fresh_followers.iter().copied().filter(|node| listed.contains(node));
+                let wanted: Vec<NodeId> = followers.filter(is_wanted).collect();
                 wanted[usize::from(partition).checked_rem(wanted.len())?]
             }
             _ => self.way_to_leader(view, shard, view.meta.placement_of(shard)?)?,

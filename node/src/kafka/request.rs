@@ -18,6 +18,7 @@ use kacrab_protocol::version::{request_header_version, response_header_version};
 use super::early_commits::EarlyCommits;
 use super::frame::frame;
 use super::outcome::{KafkaOutcome, KafkaResponse};
+use super::quotas::limits::UserLimits;
 use super::redirect::ClientRedirects;
 use crate::service::Service;
 use crate::service::access::audit::{AuditOutcome, AuditedRequest};
@@ -30,7 +31,7 @@ use crate::service::broker::BrokerClient;
 ///
 /// Clients with old versions of librdkafka do not compress unless `Produce` and `SaslHandshake` begin at version 0. The earliest
 /// versions of `Produce` are therefore announced, but not served.
-const SERVED: [(ApiKey, i16, i16); 45] = [
+const SERVED: [(ApiKey, i16, i16); 46] = [
     (ApiKey::Produce, 0, 13),
     (ApiKey::Fetch, 4, 17),
     (ApiKey::ListOffsets, 1, 10),
@@ -64,6 +65,7 @@ const SERVED: [(ApiKey, i16, i16); 45] = [
     (ApiKey::CreatePartitions, 0, 3),
     (ApiKey::DeleteGroups, 0, 2),
     (ApiKey::IncrementalAlterConfigs, 0, 1),
+    (ApiKey::AlterPartitionReassignments, 0, 1),
     (ApiKey::ListPartitionReassignments, 0, 0),
     (ApiKey::OffsetDelete, 0, 0),
     (ApiKey::DescribeClientQuotas, 0, 1),
@@ -115,6 +117,7 @@ pub(super) struct KafkaContext {
     pub presence: Arc<ClientPresence>,
     pub redirects: ClientRedirects,
     pub early_commits: EarlyCommits,
+    pub quotas: UserLimits,
 }
 
 /// Whether the client of a connection still waits for its responses.
@@ -335,8 +338,16 @@ brokers and controllers.
             ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
                 "for [users](../kafka-users.md) and administrators"
             }
-            ApiKey::DescribeClientQuotas => "always empty",
-            ApiKey::AlterClientQuotas => "refuses to set a quota",
+            ApiKey::DescribeClientQuotas | ApiKey::AlterClientQuotas => {
+                "for [users](../kafka-users.md#quotas)"
+            }
+            ApiKey::AlterPartitionReassignments => {
+                "changes the [reported factor](../kafka.md#replication-factor), and refuses moves"
+            }
+            ApiKey::CreateTopics | ApiKey::CreatePartitions => {
+                "of an assignment, only the numbers of partitions and replicas count"
+            }
+            ApiKey::OffsetCommit => "offsets have no leader epoch and no retention time of their own",
             ApiKey::ListPartitionReassignments => "the partitions of moving slots",
             _ => "",
         }

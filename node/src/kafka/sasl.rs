@@ -6,6 +6,8 @@ use kacrab_protocol::generated::{ErrorCode, SaslHandshakeRequestData, SaslHandsh
 
 use crate::service::access::admission::Senders;
 
+const BEARER: &[u8] = b"Bearer ";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mechanism {
     Plain,
@@ -41,7 +43,7 @@ pub(super) fn handshake(
 }
 
 impl Mechanism {
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
             Self::OauthBearer => "OAUTHBEARER",
@@ -56,10 +58,24 @@ impl Mechanism {
             // authorization id NUL user NUL password
             Self::Plain => message.split(|byte| *byte == 0).nth(2),
             // n,, ^A key=value ^A ... ^A ^A
-            Self::OauthBearer => {
-                message.split(|byte| *byte == 1).find_map(|pair| pair.strip_prefix(b"auth=Bearer "))
-            }
+            Self::OauthBearer => message.split(|byte| *byte == 1).find_map(|pair| {
+                let (scheme, token) = pair.strip_prefix(b"auth=")?.split_at_checked(BEARER.len())?;
+                scheme.eq_ignore_ascii_case(BEARER).then(|| token.trim_ascii_start())
+            }),
         }
+    }
+
+    /// The authorization ID in a message with a token, if the client wants another identity than its own.
+    pub fn acts_as(self, message: &[u8]) -> Option<&[u8]> {
+        let id = match self {
+            Self::Scram(_) => None,
+            Self::Plain => {
+                let mut fields = message.split(|byte| *byte == 0);
+                fields.next().filter(|id| Some(*id) != fields.next())
+            }
+            Self::OauthBearer => message.split(|byte| *byte == b',').nth(1)?.strip_prefix(b"a="),
+        };
+        id.filter(|id| !id.is_empty())
     }
 }
 

@@ -15,7 +15,7 @@ const MESSAGE_BYTES_MAX: usize = 2048;
 #[derive(Debug)]
 pub(super) struct ScramExchange {
     pub user: UserName,
-    mechanism: ScramMechanism,
+    pub mechanism: ScramMechanism,
     header: String,
     /// The first message of the client, without its header.
     first: String,

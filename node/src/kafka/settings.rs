@@ -1,4 +1,4 @@
-//! Describes and changes the settings of topics and peers.
+//! Describes the settings of topics, peers and groups, and changes those of topics.
 
 use hcube_api::Problem;
 use hcube_core::access::{AccessAction, Resource};
@@ -7,13 +7,15 @@ use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     AlterConfigsRequestData, AlterConfigsResponseData, DescribeConfigsRequestData, DescribeConfigsResource,
     DescribeConfigsResourceResult, DescribeConfigsResponseData, DescribeConfigsResult,
-    IncrementalAlterConfigsRequestData, IncrementalAlterConfigsResponseData, alter_configs_response,
-    incremental_alter_configs_response,
+    DescribeConfigsSynonym, IncrementalAlterConfigsRequestData, IncrementalAlterConfigsResponseData,
+    alter_configs_response, incremental_alter_configs_response,
 };
 
+use super::cluster::is_broker;
 use super::names::parse_name;
 use super::request::KafkaContext;
 use super::{broker_settings, error};
+use crate::service::topics::check_annotations;
 use crate::service::topics::topic_settings::{DescribedSetting, TopicSettings};
 
 /// The resource types of a request.
@@ -38,20 +40,26 @@ pub(super) async fn describe(
         let is_wanted = |setting: &DescribedSetting| {
             keys.is_empty() || keys.iter().any(|key| key.as_str() == setting.name)
         };
+        let kind = resource.resource_type;
         let encode = |setting: DescribedSetting| {
+            let synonyms = if request.include_synonyms { synonyms(kind, &setting) } else { Vec::new() };
+            let text = request.include_documentation.then(|| documentation(kind, &setting));
             DescribeConfigsResourceResult::default()
                 .with_name(KafkaString::from_static(setting.name))
                 .with_config_type(setting.kind.code())
                 .with_config_source(setting.source())
                 .with_value(Some(setting.value.into()))
-                .with_read_only(resource.resource_type != TOPIC)
+                .with_read_only(kind != TOPIC)
+                .with_synonyms(synonyms)
+                .with_documentation(text.map(KafkaString::from_static))
         };
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
         let configs = described.and_then(|settings| {
             let configs: Vec<_> = settings.into_iter().filter(is_wanted).map(encode).collect();
-            context.broker.memory.add(size_of_val(&configs[..])).map(|()| configs)
+            let synonyms: usize = configs.iter().map(|config| size_of_val(&config.synonyms[..])).sum();
+            context.broker.memory.add(size_of_val(&configs[..]) + synonyms).map(|()| configs)
         });
         results.push(match configs {
             Ok(configs) => result.with_configs(configs),
@@ -61,6 +69,27 @@ pub(super) async fn describe(
         });
     }
     DescribeConfigsResponseData::default().with_results(results)
+}
+
+/// The values of a setting by precedence: its own, and the default of the brokers.
+fn synonyms(kind: i8, setting: &DescribedSetting) -> Vec<DescribeConfigsSynonym> {
+    let own = (kind != TOPIC || !setting.is_default).then_some(setting);
+    let default = broker_settings::default_of(setting).filter(|_| kind == TOPIC);
+    let encode = |setting: &DescribedSetting| {
+        DescribeConfigsSynonym::default()
+            .with_name(KafkaString::from_static(setting.name))
+            .with_value(Some(setting.value.clone().into()))
+            .with_source(setting.source())
+    };
+    own.into_iter().chain(&default).map(encode).collect()
+}
+
+fn documentation(kind: i8, setting: &DescribedSetting) -> &'static str {
+    match kind {
+        TOPIC if setting.has_effect() => "Has its effect; see the page on Kafka clients in hcube's manual.",
+        TOPIC => "Has no effect: hcube only stores and reports it.",
+        _ => "Kafka clients cannot change it.",
+    }
 }
 
 async fn settings_of(
@@ -76,8 +105,15 @@ async fn settings_of(
                 context.broker.topic_with_settings(&name, AccessAction::DescribeConfigs).await?;
             Ok(TopicSettings::new(stored).describe().collect())
         }
-        BROKER => Ok(broker_settings::describe(context, resource.resource_name.as_str())),
-        _ => Err(Problem::invalid("only topics and brokers have settings")),
+        BROKER => {
+            let id = resource.resource_name.as_str();
+            if !id.is_empty() && !id.parse().is_ok_and(|id| is_broker(context, id)) {
+                return Err(Problem::invalid(format!("there is no broker \"{id:.80}\"")));
+            }
+            Ok(broker_settings::describe(context, id))
+        }
+        GROUP => Ok(broker_settings::of_groups()),
+        _ => Err(Problem::invalid("only topics, brokers and groups have settings")),
     }
 }
 
@@ -102,10 +138,15 @@ pub(super) async fn alter(
                 }
             })
         };
-        let problem =
-            change(&context, resource.resource_type, &resource.resource_name, request.validate_only, edit)
-                .await
-                .err();
+        // Brokers and groups have only defaults. Kafka's tool for reassignments removes their throttles when it ends.
+        let is_done = matches!(resource.resource_type, BROKER | GROUP)
+            && resource.configs.iter().all(|config| config.config_operation == DELETE);
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let problem = if is_done {
+            check_right(&context, AccessAction::AlterConfigs, kind, name).err()
+        } else {
+            change(&context, kind, name, request.validate_only, edit).await.err()
+        };
         responses.push(
             incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_resource_type(resource.resource_type)
@@ -163,7 +204,8 @@ async fn change(
     };
     if validate_only {
         let (topic, stored) = context.broker.topic_with_settings(&name, AccessAction::AlterConfigs).await?;
-        return edit(&topic, stored).map(drop);
+        let level = context.broker.handle.meta().feature_level;
+        return check_annotations(&name, &edit(&topic, stored)?.annotations, level);
     }
     let result = context.broker.update_topic(&name, 0, edit).await.map(drop);
     context.audit("AlterConfigs", topic, result.as_ref().copied());

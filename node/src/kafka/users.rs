@@ -1,63 +1,25 @@
-//! Lists and changes the passwords of users. hcube has quotas of its own, so the list of Kafka's client quotas is empty.
+//! Lists and changes the passwords of users.
 
 use std::collections::BTreeMap;
 
-use hcube_api::Problem;
 use hcube_core::access::{
-    AccessAction, AccountChange, PasswordChange, Resource, ScramCredential, ScramMechanism, UserName,
+    AccessAction, AccountChange, PasswordChange, ScramCredential, ScramMechanism, UserName,
 };
 use hcube_tls::scram;
 use kacrab_protocol::KafkaString;
-use kacrab_protocol::generated::alter_client_quotas_response::{EntityData, EntryData};
 use kacrab_protocol::generated::{
-    AlterClientQuotasRequestData, AlterClientQuotasResponseData, AlterUserScramCredentialsRequestData,
-    AlterUserScramCredentialsResponseData, AlterUserScramCredentialsResult, CredentialInfo,
-    DescribeClientQuotasRequestData, DescribeClientQuotasResponseData,
-    DescribeUserScramCredentialsRequestData, DescribeUserScramCredentialsResponseData,
-    DescribeUserScramCredentialsResult, ErrorCode, ScramCredentialDeletion, ScramCredentialUpsertion,
+    AlterUserScramCredentialsRequestData, AlterUserScramCredentialsResponseData,
+    AlterUserScramCredentialsResult, CredentialInfo, DescribeUserScramCredentialsRequestData,
+    DescribeUserScramCredentialsResponseData, DescribeUserScramCredentialsResult, ErrorCode,
+    ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 
 use super::acls::check_right;
-use super::error::{self, KafkaError, accounts_code};
+use super::error::{KafkaError, accounts_code};
 use super::request::KafkaContext;
 use crate::service::access::accounts::ACL_BYTES;
 
 const SALT_BYTES_MAX: usize = 1024;
-
-pub(super) async fn describe_quotas(
-    context: KafkaContext,
-    _: DescribeClientQuotasRequestData,
-) -> DescribeClientQuotasResponseData {
-    let response = DescribeClientQuotasResponseData::default();
-    match context.broker.authorize(AccessAction::DescribeConfigs, Resource::Cluster) {
-        Ok(()) => response.with_entries(Some(Vec::new())),
-        Err(problem) => {
-            response.with_error_code(accounts_code(&problem)).with_error_message(error::message(&problem))
-        }
-    }
-}
-
-/// Only removals succeed, which tools send when they delete a user.
-pub(super) async fn alter_quotas(
-    context: KafkaContext,
-    request: AlterClientQuotasRequestData,
-) -> AlterClientQuotasResponseData {
-    let refusal = context.broker.authorize(AccessAction::AlterConfigs, Resource::Cluster).err();
-    let detail = "hcube has quotas of its own; set them for User:NAME in spec.access.quotas of the Hypercube, or with PUT /v1/access";
-    let entries = request.entries.into_iter().map(|entry| {
-        let problem = refusal
-            .clone()
-            .or_else(|| entry.ops.iter().any(|change| !change.remove).then(|| Problem::invalid(detail)));
-        let entity = entry.entity.into_iter().map(|one| {
-            EntityData::default().with_entity_type(one.entity_type).with_entity_name(one.entity_name)
-        });
-        EntryData::default()
-            .with_entity(entity.collect())
-            .with_error_code(problem.as_ref().map_or(error::NONE, accounts_code))
-            .with_error_message(problem.as_ref().and_then(error::message))
-    });
-    AlterClientQuotasResponseData::default().with_entries(entries.collect())
-}
 
 pub(super) async fn describe_credentials(
     context: KafkaContext,

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
 use hcube_broker::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
 use hcube_broker::{Answer, Error, Reply, Request};
-use hcube_core::access::{AccessAction, Quota, Resource};
+use hcube_core::access::{AccessAction, ClientQuotaKey, Quota, Resource};
 use hcube_core::ids::{NodeId, ShardId, Vertex};
 use hcube_core::meta::rebalancer::lacks_majority;
 use hcube_core::meta::{Meta, Topic};
@@ -272,7 +272,11 @@ impl BrokerClient {
     /// The client's tenant and its limits. `None` without a tenant.
     pub fn quota(&self) -> Option<(&Arc<str>, Quota)> {
         let tenant = self.caller.tenant()?;
-        Some((tenant, self.caller.quota(&self.handle.meta().access)))
+        let meta = self.handle.meta();
+        let mut quota = self.caller.quota(&meta.access);
+        let of_kafka = self.caller.client_quota(&meta, ClientQuotaKey::ProducerBytes, 1.0);
+        quota.publish_bytes_per_second = quota.publish_bytes_per_second.into_iter().chain(of_kafka).min();
+        Some((tenant, quota))
     }
 
     /// Waits until the client may no longer use the topic, and returns the reason.

@@ -13,8 +13,8 @@ use hcube_core::access::{AccessAction, Resource, TargetTopic};
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
 use hcube_core::meta::settings::{
-    CLEANUP_POLICY, COMPACTED, CompactionRules, KEYS_AT_HOME, LAG_MAX, LAG_MIN, MESSAGE_BYTES, PARTITIONER,
-    TOMBSTONE_RETENTION, TOMBSTONES_STAY,
+    CLEANUP_POLICY, COMPACTED, CompactionRules, IMPLIED_TOMBSTONES, KEYS_AT_HOME, LAG_MAX, LAG_MIN,
+    MESSAGE_BYTES, PARTITIONER, TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
 use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
@@ -138,12 +138,11 @@ impl BrokerClient {
         let existing = meta.stored_settings(&changed.topic);
         let wanted = TopicSettings::new(TopicSettings::change(existing.clone(), given())?);
         let existing = TopicSettings::new(existing);
-        match existing
+        let other = existing
             .describe()
-            .zip(wanted.describe())
-            .find(|(existing, wanted)| existing.value != wanted.value)
-        {
-            Some((other, _)) => {
+            .find(|one| wanted.describe().any(|wanted| wanted.name == one.name && wanted.value != one.value));
+        match other {
+            Some(other) => {
                 let detail = format!("topic {name} exists with {}={}", other.name, other.value);
                 Err(Problem::new(Code::TopicExists, detail).with("setting", other.name))
             }
@@ -223,11 +222,12 @@ impl BrokerClient {
                 || after.annotations.get(PARTITIONER) != before.annotations.get(PARTITIONER)
             {
                 after.annotations.remove(KEYS_AT_HOME);
-                if before.annotations.contains_key(COMPACTED) && partitions.max(topic.partitions) > 1 {
-                    after
-                        .annotations
-                        .entry(TOMBSTONE_RETENTION.to_owned())
-                        .or_insert_with(|| TOMBSTONES_STAY.to_owned());
+                if before.annotations.contains_key(COMPACTED)
+                    && partitions.max(topic.partitions) > 1
+                    && !after.annotations.contains_key(TOMBSTONE_RETENTION)
+                {
+                    after.annotations.insert(TOMBSTONE_RETENTION.to_owned(), TOMBSTONES_STAY.to_owned());
+                    after.annotations.insert(IMPLIED_TOMBSTONES.to_owned(), "true".to_owned());
                 }
             }
             check_annotations(name, &after.annotations, self.handle.meta().feature_level)?;
@@ -348,7 +348,7 @@ impl BrokerClient {
 }
 
 /// Refuses what would lose the offsets of groups, what contradicts itself, and what older peers would ignore.
-fn check_annotations(name: &Name, annotations: &Annotations, level: u32) -> Result<(), Problem> {
+pub(crate) fn check_annotations(name: &Name, annotations: &Annotations, level: u32) -> Result<(), Problem> {
     if annotations.contains_key(COMPACTED) && name.as_str() == KAFKA_GROUPS {
         let detail = format!("topic {name} cannot be compacted by key; it removes its old entries by itself");
         return Err(Problem::invalid(detail).with("setting", CLEANUP_POLICY));

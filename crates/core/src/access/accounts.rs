@@ -10,7 +10,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::acl::coded;
-use super::{Access, AccessChange, AccessTooLarge, Acl, AclSet, GrantName, UserName};
+use super::{
+    Access, AccessChange, AccessTooLarge, Acl, AclSet, ClientQuotaChange, ClientQuotas, GrantName, UserName,
+};
 use crate::limits;
 use crate::topic::Name;
 use crate::tree::CollectTree as _;
@@ -90,6 +92,8 @@ pub struct Accounts {
     pub previous_secrets: BTreeMap<Name, Vec<TokenSecret>>,
     /// When a use of each secret was last reported, in milliseconds since 1970. It changes without a new version.
     pub last_used_ms: BTreeMap<[u8; 32], u64>,
+    /// Kafka's quotas of users. Snapshots have them in a section of their own.
+    pub quotas: Arc<ClientQuotas>,
 }
 
 /// Sets or deletes a credential. A user exists while it has one.
@@ -128,6 +132,8 @@ pub enum AccountChange {
     RemoveAcls(Vec<Acl>),
     /// Tag 8: Blocks a user, or removes its block.
     SetBlocked(UserName, bool),
+    /// Tag 9. Needs [`feature::CLIENT_QUOTAS`](crate::feature::CLIENT_QUOTAS).
+    SetClientQuotas(Vec<ClientQuotaChange>),
 }
 
 impl From<AccessChange> for AccountChange {
@@ -154,7 +160,9 @@ impl Accounts {
     ) -> Result<u64, AccessTooLarge> {
         let is_note = matches!(change, AccountChange::NoteUse(..));
         let bytes_max = match change {
-            AccountChange::SetPasswords(_) | AccountChange::AddAcls(_) => limits::USERS_BYTES_MAX,
+            AccountChange::SetPasswords(_)
+            | AccountChange::AddAcls(_)
+            | AccountChange::SetClientQuotas(_) => limits::USERS_BYTES_MAX,
             AccountChange::SetBlocked(..) => limits::USERS_BYTES_MAX + 2 * limits::BLOCKS_BYTES_RESERVED,
             _ => limits::USERS_BYTES_MAX + limits::BLOCKS_BYTES_RESERVED,
         };
@@ -224,6 +232,9 @@ impl Accounts {
             }
             AccountChange::SetBlocked(user, is_blocked) => {
                 set_member(&mut self.blocked_users, user, is_blocked)
+            }
+            AccountChange::SetClientQuotas(changes) => {
+                changes.into_iter().for_each(|change| Arc::make_mut(&mut self.quotas).apply(change))
             }
         }
         Ok(())

@@ -94,7 +94,7 @@ coded! {
 /// A binding as it was sent. Its host is always `*`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
-    /// `User:NAME`, or `User:*` for all users. Other types have no effect.
+    /// `User:NAME`, or `User:*` for all users. Earlier versions have also stored others, which have no effect.
     pub principal: String,
     /// The type of the resources.
     pub resource: AclResource,
@@ -109,6 +109,12 @@ pub struct Acl {
 }
 
 impl Acl {
+    /// Whether a user can be its principal. Otherwise it has no effect, and must be refused.
+    #[must_use]
+    pub fn is_for_users(&self) -> bool {
+        self.principal == ALL_USERS || self.principal.parse::<UserName>().is_ok()
+    }
+
     /// Whether its pattern includes the resource with this name.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {

@@ -85,8 +85,10 @@ impl<'r> Authorizer<'r, '_> {
         };
         // A peer without TLS cannot distinguish administrators from others, so it allows reads only.
         let is_read = action.rights().iter().any(|right| matches!(right, Right::Subscribe | Right::Observe));
-        let is_harmless = matches!(action, AccessAction::Describe | AccessAction::DescribeConfigs)
-            || *who == Principal::Anyone && is_read;
+        let is_harmless = matches!(
+            action,
+            AccessAction::Describe | AccessAction::DescribeConfigs | AccessAction::DescribeOffsets
+        ) || *who == Principal::Anyone && is_read;
         match topic {
             Some(topic) if topic.name.as_str() == KAFKA_GROUPS && !is_harmless => {
                 Err(AccessRefusal::Reserved)

@@ -49,6 +49,10 @@ pub const PARTITIONER: &str = "hcube.partitioner";
 /// Each key has only ever been in the partition that the [`PARTITIONER`] chooses. Set when a compacted topic is created, and removed for
 /// good before that becomes untrue. Needs [`SCATTERED_KEYS`](crate::feature::SCATTERED_KEYS).
 pub const KEYS_AT_HOME: &str = "hcube.keys.at.home";
+/// The replication factor that a Kafka client has declared. It only decides how many replicas Kafka clients see.
+pub const DECLARED_REPLICAS: &str = "hcube.declared.replicas";
+/// Set together with [`TOMBSTONES_STAY`], until a client changes [`TOMBSTONE_RETENTION`]. Kafka clients see that value as the default.
+pub const IMPLIED_TOMBSTONES: &str = "hcube.implied.tombstones";
 /// The default of [`TIMESTAMP_AFTER`].
 pub const TIMESTAMP_AFTER_DEFAULT_MS: i64 = 3_600_000;
 

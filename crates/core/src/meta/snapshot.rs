@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::archived::{read_postcard, write_postcard};
 use super::command::{read_topic, write_topic};
 use super::{BalancingState, Loss, Member, Meta, Placement, Replica, SnapshotMap, TopicMap};
-use crate::access::{Access, Accounts};
+use crate::access::{Access, Accounts, ClientQuotas};
 use crate::archive::ArchiveState;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::failpoints::{self, Failpoint};
@@ -64,6 +64,14 @@ const SECTIONS: &[Section] = &[
         is_used: |meta| !meta.history.is_empty(),
         write: |meta, out| write_postcard(out, &meta.history),
         read: |meta, reader| read_postcard(reader).map(|history| meta.history = history),
+    },
+    Section {
+        is_used: |meta| !meta.accounts.quotas.is_empty(),
+        write: |meta, out| meta.accounts.quotas.write(out),
+        read: |meta, reader| {
+            ClientQuotas::read(reader)
+                .map(|quotas| Arc::make_mut(&mut meta.accounts).quotas = Arc::new(quotas))
+        },
     },
 ];
 

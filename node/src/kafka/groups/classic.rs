@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use hcube_coordinator::classic::{ClassicMember, OpaqueBytes};
+use hcube_coordinator::classic::{ClassicMember, OpaqueBytes, SESSION_MAX, SESSION_MIN};
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
+use hcube_core::access::AccessAction;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     ErrorCode, HeartbeatRequestData, HeartbeatResponseData, JoinGroupRequestData, JoinGroupResponseData,
@@ -33,6 +34,13 @@ pub(in crate::kafka) async fn join(
         .with_generation_id(-1)
         .with_protocol_name((version < 7).then(KafkaString::default))
         .with_member_id(request.member_id);
+    let millis = |ms| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
+    if !(SESSION_MIN..=SESSION_MAX).contains(&millis(request.session_timeout_ms)) {
+        let denied = context.broker.kafka_group(request.group_id.as_str(), AccessAction::Read).err();
+        return refused.with_error_code(
+            denied.map_or(ErrorCode::InvalidSessionTimeout.into(), |problem| code(&problem.into())),
+        );
+    }
     let sender = member(&id, request.group_instance_id.as_ref(), -1);
     if is_new && version >= ID_FIRST_VERSION && sender.instance.is_none() {
         return match call(&context, &request.group_id, sender, GroupRequest::ReserveId).await {
@@ -40,7 +48,6 @@ pub(in crate::kafka) async fn join(
             Err(error) => refused.with_error_code(code(&error)),
         };
     }
-    let millis = |ms| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
     let protocols = request.protocols.into_iter();
     let member = ClassicMember {
         instance: sender.instance.clone(),
@@ -83,7 +90,15 @@ pub(in crate::kafka) async fn sync(
     let sender = member(&request.member_id, request.group_instance_id.as_ref(), request.generation_id);
     let assignments = request.assignments.into_iter().map(|one| (one.member_id.to_string(), one.assignment));
     let response = SyncGroupResponseData::default();
+    let differs =
+        |sent: &Option<KafkaString>, actual: &str| sent.as_ref().is_some_and(|sent| sent.as_str() != actual);
     match call(&context, &request.group_id, sender, GroupRequest::Sync(assignments.collect())).await {
+        Ok(GroupResponse::Synced(synced))
+            if differs(&request.protocol_type, &synced.protocol_type)
+                || differs(&request.protocol_name, &synced.protocol) =>
+        {
+            response.with_error_code(ErrorCode::InconsistentGroupProtocol.into())
+        }
         Ok(GroupResponse::Synced(synced)) => response
             .with_protocol_type(Some(synced.protocol_type.into()))
             .with_protocol_name(Some(synced.protocol.into()))

@@ -26,12 +26,17 @@ impl BrokerClient {
     pub async fn change_accounts(&self, change: AccountChange) -> Result<bool, Problem> {
         let is_for_users = matches!(
             change,
-            AccountChange::SetPasswords(_) | AccountChange::AddAcls(_) | AccountChange::RemoveAcls(_)
+            AccountChange::SetPasswords(_)
+                | AccountChange::AddAcls(_)
+                | AccountChange::RemoveAcls(_)
+                | AccountChange::SetClientQuotas(_)
         );
-        self.authorize(
-            if is_for_users { AccessAction::Alter } else { AccessAction::Administer },
-            Resource::Cluster,
-        )?;
+        let action = match change {
+            AccountChange::SetClientQuotas(_) => AccessAction::AlterConfigs,
+            _ if is_for_users => AccessAction::Alter,
+            _ => AccessAction::Administer,
+        };
+        self.authorize(action, Resource::Cluster)?;
         let reply = match change {
             AccountChange::Rules { change, token_observes: false, observing_grants }
                 if observing_grants.is_empty() =>
@@ -46,7 +51,7 @@ impl BrokerClient {
         let version = match reply {
             Err(problem) if is_for_users && problem.code == Code::LimitReached => {
                 let detail = format!(
-                    "nothing was changed: users and ACLs would need more than {} KiB; remove unused ones, or use prefixed ACLs",
+                    "nothing was changed: users, ACLs and quotas would need more than {} KiB; remove unused ones, or use prefixed ACLs",
                     limits::USERS_BYTES_MAX >> 10
                 );
                 return Err(Problem::new(Code::LimitReached, detail));

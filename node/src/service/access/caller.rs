@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hcube_api::access::Sha256Hex;
 use hcube_api::{Code, Problem};
 use hcube_core::access::{
-    Access, AccessAction, AccessRefusal, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Principal,
-    Quota, Resource, TargetTopic, UserName, check_namespace, scope_of_owner,
+    Access, AccessAction, AccessRefusal, ClientQuotaKey, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity,
+    Principal, Quota, Resource, TargetTopic, UserName, check_namespace, scope_of_owner,
 };
 use hcube_core::ids::ProducerId;
 use hcube_core::meta::{Meta, Topic};
@@ -136,6 +136,17 @@ impl Caller {
     /// The limits of the tenant. Those of the hypercube's own namespace have an empty name.
     pub fn quota(&self, rules: &Access) -> Quota {
         rules.quotas.of(self.tenant().filter(|tenant| **tenant != self.home).map_or("", |tenant| tenant))
+    }
+
+    /// One of Kafka's quotas, multiplied by `unit`. Only users have them.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "it is positive, and saturates"
+    )]
+    pub fn client_quota(&self, meta: &Meta, key: ClientQuotaKey, unit: f64) -> Option<u64> {
+        let Principal::User(user) = &self.principal else { return None };
+        meta.accounts.quotas.of(user, key).map(|value| (value * unit).ceil() as u64)
     }
 
     /// A random producer ID that only this client, and others of its namespace, may use.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::{Code, Problem};
+use hcube_core::access::ClientQuotaKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct TenantRates {
     requests: TokenBuckets,
     published_bytes: TokenBuckets,
+    client_quotas: [TokenBuckets; ClientQuotaKey::VALUES.len()],
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +53,17 @@ impl TenantRates {
         let Some((tenant, quota)) = broker.quota() else { return Ok(()) };
         let Some(rate) = quota.publish_bytes_per_second else { return Ok(()) };
         self.published_bytes.admit(tenant, bytes, rate, "published bytes")
+    }
+
+    /// Counts the use of one of Kafka's quotas. Returns the time until the user may take more.
+    pub fn take_client_quota(
+        &self,
+        user: &Arc<str>,
+        key: ClientQuotaKey,
+        amount: usize,
+        rate: u64,
+    ) -> Duration {
+        self.client_quotas[key as usize].take(user, amount, rate)
     }
 
     /// Counts the batches that a publish stream has received. Returns the time until which the stream must not be read.

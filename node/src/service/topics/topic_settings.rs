@@ -9,14 +9,15 @@ use hcube_api::Problem;
 use hcube_core::key::Partitioner;
 use hcube_core::limits::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MAX};
 use hcube_core::meta::settings::{
-    CLEANUP_POLICY, COMPACTED, DIRTY_RATIO, LAG_MAX, LAG_MIN, MESSAGE_BYTES, OWN_PREFIX, PARTITIONER,
-    SEGMENT_BYTES, SEGMENT_MS, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE, TOMBSTONE_RETENTION,
+    CLEANUP_POLICY, COMPACTED, DIRTY_RATIO, IMPLIED_TOMBSTONES, LAG_MAX, LAG_MIN, MESSAGE_BYTES, OWN_PREFIX,
+    PARTITIONER, SEGMENT_BYTES, SEGMENT_MS, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
+    TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
 use hcube_core::meta::{Annotations, Meta, StoredSettings, TypedSettings};
 use hcube_core::topic::{Name, Retention};
 use hcube_core::tree::CollectTree as _;
 
-use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas};
+use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas, Text};
 
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
@@ -34,6 +35,7 @@ pub(crate) enum ValueKind {
     Int(i32),
     Long(i64),
     Ratio,
+    Text,
     Choice(&'static [&'static str]),
     /// Some of these words.
     List(&'static [&'static str]),
@@ -41,8 +43,8 @@ pub(crate) enum ValueKind {
     Replicas,
 }
 
-/// Names, kinds and defaults. Those with a constant have an effect. The others are only stored, because tools insist on them.
-const KNOWN: [(&str, ValueKind, &str); 33] = [
+/// Names, kinds and defaults. Those that are not [`EFFECTIVE`] are only stored, because tools insist on them.
+const KNOWN: [(&str, ValueKind, &str); 37] = [
     (CLEANUP_POLICY, List(&["compact", "delete"]), "delete"),
     (MESSAGE_BYTES, Int(0), "1048588"),
     (RETENTION_BYTES, Long(i64::MIN), "-1"),
@@ -55,6 +57,7 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("compression.type", Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer"),
     ("compression.zstd.level", Int(i32::MIN), "3"),
     (TOMBSTONE_RETENTION, Long(0), "86400000"),
+    ("errors.deadletterqueue.group.enable", Boolean, "false"),
     ("file.delete.delay.ms", Long(0), "60000"),
     ("flush.messages", Long(1), "1"),
     ("flush.ms", Long(0), "0"),
@@ -64,10 +67,13 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("local.retention.bytes", Long(-2), "-2"),
     ("local.retention.ms", Long(-2), "-2"),
     (LAG_MAX, Long(1), NEVER),
+    ("max.decompressed.message.bytes", Int(1), "2147483639"),
     (DIRTY_RATIO, Ratio, "0.5"),
     (LAG_MIN, Long(0), "0"),
     ("min.insync.replicas", Int(1), "1"),
     ("preallocate", Boolean, "false"),
+    ("remote.copy.lag.bytes", Long(-1), "-1"),
+    ("remote.copy.lag.ms", Long(-1), "0"),
     ("remote.log.copy.disable", Boolean, "false"),
     ("remote.log.delete.on.disable", Boolean, "false"),
     ("remote.storage.enable", Boolean, "false"),
@@ -78,7 +84,23 @@ const KNOWN: [(&str, ValueKind, &str); 33] = [
     ("unclean.leader.election.enable", Boolean, "false"),
 ];
 
-/// Settings of Kafka 3 that Kafka 4 has removed. Mirrors of old clusters send them.
+const EFFECTIVE: [&str; 13] = [
+    CLEANUP_POLICY,
+    MESSAGE_BYTES,
+    RETENTION_BYTES,
+    RETENTION_MS,
+    TIMESTAMP_AFTER,
+    TIMESTAMP_BEFORE,
+    TIMESTAMP_TYPE,
+    TOMBSTONE_RETENTION,
+    LAG_MAX,
+    DIRTY_RATIO,
+    LAG_MIN,
+    SEGMENT_BYTES,
+    SEGMENT_MS,
+];
+
+/// Settings of Kafka 3 that Kafka 4 has removed. Mirrors of old clusters send them. Only topics that were given one report it.
 const OBSOLETE: [&str; 3] =
     ["message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms"];
 
@@ -87,7 +109,7 @@ impl ValueKind {
     pub fn code(self) -> i8 {
         match self {
             Boolean => 1,
-            Choice(_) => 2,
+            Choice(_) | Text => 2,
             Int(_) => 3,
             Long(_) => 5,
             Ratio => 6,
@@ -119,6 +141,7 @@ impl ValueKind {
                 let ratio = value.parse().ok().filter(|it: &f64| (0.0..=1.0).contains(it));
                 ratio.map(|it| format!("{it:?}")).ok_or_else(|| "between 0 and 1".to_owned())
             }
+            Text => Ok(value.to_owned()),
             Choice(words) if words.contains(&value) => Ok(value.to_owned()),
             Choice(words) => Err(format!("one of {}", words.join(", "))),
             List(words) => {
@@ -148,7 +171,7 @@ fn invalid(name: &str, detail: String) -> Problem {
 /// The kind and the default of a setting.
 fn known(name: &str) -> Result<(ValueKind, &'static str), Problem> {
     let found = KNOWN.iter().find(|(known, ..)| *known == name).map(|(_, kind, default)| (*kind, *default));
-    found.ok_or_else(|| {
+    found.or(OBSOLETE.contains(&name).then_some((Text, ""))).ok_or_else(|| {
         invalid(
             name,
             format!(
@@ -171,6 +194,16 @@ impl DescribedSetting {
     /// Where the value comes from, as a number in responses.
     pub fn source(&self) -> i8 {
         if self.is_default { 5 } else { 1 }
+    }
+
+    /// The default of this setting of a topic.
+    pub fn default_value(&self) -> &'static str {
+        known(self.name).map_or("", |(_, default)| default)
+    }
+
+    /// Whether this setting of a topic is more than stored and reported.
+    pub fn has_effect(&self) -> bool {
+        EFFECTIVE.contains(&self.name)
     }
 }
 
@@ -248,7 +281,14 @@ impl TopicSettings {
 
     /// Restores the defaults of all settings that Kafka has.
     pub fn clear(&mut self) {
-        self.0.retain(|name, _| name.starts_with(OWN_PREFIX));
+        let implied = self.implied();
+        self.0.retain(|name, _| name.starts_with(OWN_PREFIX) || implied == Some(name));
+    }
+
+    /// The setting that has a value from hcube, which counts as its default. Tools would remove a value that they have not declared.
+    fn implied(&self) -> Option<&'static str> {
+        let stay = self.0.get(TOMBSTONE_RETENTION).is_some_and(|ms| ms == TOMBSTONES_STAY);
+        (stay && self.0.contains_key(IMPLIED_TOMBSTONES)).then_some(TOMBSTONE_RETENTION)
     }
 
     /// The settings for which the HTTP API has no field of their own.
@@ -272,10 +312,10 @@ impl TopicSettings {
     /// # Errors
     /// `invalid-argument` for a malformed value, and for a setting that Kafka does not have.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Problem> {
-        if OBSOLETE.contains(&name) {
-            return Ok(());
-        }
         let (kind, _) = known(name)?;
+        if name == TOMBSTONE_RETENTION {
+            self.0.remove(IMPLIED_TOMBSTONES);
+        }
         let Some(value) = value.map(str::trim) else {
             self.0.remove(name);
             return Ok(());
@@ -311,10 +351,17 @@ impl TopicSettings {
     }
 
     pub fn describe(&self) -> impl Iterator<Item = DescribedSetting> {
-        KNOWN.into_iter().map(|(name, kind, default)| {
+        let obsolete =
+            OBSOLETE.into_iter().filter(|name| self.0.contains_key(*name)).map(|name| (name, Text, ""));
+        KNOWN.into_iter().chain(obsolete).map(|(name, kind, default)| {
             let given = self.0.get(name);
             let value = given.map_or(default, String::as_str).to_owned();
-            DescribedSetting { name, kind, value, is_default: given.is_none() }
+            DescribedSetting {
+                name,
+                kind,
+                value,
+                is_default: given.is_none() || self.implied() == Some(name),
+            }
         })
     }
 }

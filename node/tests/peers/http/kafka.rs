@@ -34,6 +34,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 pub struct KafkaClient(Box<dyn Socket>);
 
+/// Sends a request and decodes its response.
+macro_rules! call {
+    ($client:expr, $key:ident, $version:expr, $request:expr, $response:ty) => {{
+        let key = kacrab_protocol::generated::ApiKey::$key;
+        let mut body = $client.request(key, $version, |out| $request.write(out, $version).unwrap()).await;
+        <$response>::read(&mut body, $version).unwrap()
+    }};
+}
+pub(super) use call;
+
 /// Commits an offset of a group, at a peer without TLS that may have to create the group's coordinator.
 pub async fn commit(hypercube: &TestHypercube, topic: &str, group: &str, offset: i64) {
     eventually("a commit", async || {

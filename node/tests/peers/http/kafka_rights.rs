@@ -50,6 +50,7 @@ fn required(key: ApiKey) -> Option<(Required, &'static [(On, Op)])> {
         K::TxnOffsetCommit => (R::Subscribe, &[ID, MEMBER, READ]),
         K::DescribeTransactions => (R::Identity, &[(On::TransactionalId, Op::Describe)]),
         K::ListPartitionReassignments => (R::Identity, &[(On::Cluster, Op::Describe)]),
+        K::AlterPartitionReassignments => (R::Create, &[(On::Cluster, Op::Alter)]),
         K::DescribeClientQuotas => (R::Identity, &[(On::Cluster, Op::DescribeConfigs)]),
         K::AlterClientQuotas => (R::Administration, &[(On::Cluster, Op::AlterConfigs)]),
         K::DescribeAcls | K::DescribeUserScramCredentials => {
@@ -93,7 +94,7 @@ async fn attempt(client: &mut KafkaClient, key: ApiKey) -> ErrorCode {
             group_id: group, topics: Some(one!(OffsetFetchRequestTopic { name: topic, partition_indexes: vec![0] })) }),
         K::ConsumerGroupHeartbeat => call!(0, ConsumerGroupHeartbeatResponseData, ConsumerGroupHeartbeatRequestData {
             group_id: group, member_epoch: 9, subscribed_topic_names: Some(vec![topic]) }),
-        K::JoinGroup => call!(5, JoinGroupResponseData, JoinGroupRequestData { group_id: group }),
+        K::JoinGroup => call!(5, JoinGroupResponseData, JoinGroupRequestData { group_id: group, session_timeout_ms: 1000 }),
         K::SyncGroup => call!(3, SyncGroupResponseData, SyncGroupRequestData { group_id: group }),
         K::Heartbeat => call!(3, HeartbeatResponseData, HeartbeatRequestData { group_id: group }),
         K::LeaveGroup => call!(3, LeaveGroupResponseData, LeaveGroupRequestData { group_id: group }),
@@ -112,6 +113,8 @@ async fn attempt(client: &mut KafkaClient, key: ApiKey) -> ErrorCode {
             topics: one!(TxnOffsetCommitRequestTopic { name: topic, partitions: vec![Default::default()] }) }),
         K::DescribeTransactions => call!(0, DescribeTransactionsResponseData, DescribeTransactionsRequestData { transactional_ids: vec![id] }),
         K::ListPartitionReassignments => call!(0, ListPartitionReassignmentsResponseData, ListPartitionReassignmentsRequestData {}),
+        K::AlterPartitionReassignments => call!(0, AlterPartitionReassignmentsResponseData, AlterPartitionReassignmentsRequestData {
+            topics: one!(ReassignableTopic { name: topic, partitions: vec![Default::default()] }) }),
         K::DescribeClientQuotas => call!(0, DescribeClientQuotasResponseData, DescribeClientQuotasRequestData {}),
         K::AlterClientQuotas => call!(0, AlterClientQuotasResponseData, AlterClientQuotasRequestData { entries: vec![Default::default()] }),
         K::DescribeAcls => call!(1, DescribeAclsResponseData, DescribeAclsRequestData {}),

@@ -1,23 +1,28 @@
 //! Logins of Kafka's users, with SCRAM, with a certificate and without either.
 
+use std::time::{Duration, Instant};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hcube_api::access::Sha256Hex;
 use hcube_core::access::{AclOperation, AclResource, CLUSTER_NAME, ScramMechanism};
+use hcube_core::topic::KAFKA_GROUPS;
 use hcube_node::server::{AccessConfig, Config};
 use hcube_tls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use hcube_tls::scram::{hash, salted_password, sign};
 use kacrab_protocol::generated::{
-    AclCreation, ApiKey, CreateAclsRequestData, CreateAclsResponseData, ErrorCode,
-    SaslAuthenticateRequestData, SaslAuthenticateResponseData, SaslHandshakeRequestData,
-    SaslHandshakeResponseData,
+    AclCreation, ApiKey, CreateAclsRequestData, CreateAclsResponseData, ErrorCode, ListOffsetsPartition,
+    ListOffsetsRequestData, ListOffsetsResponseData, ListOffsetsTopic, SaslAuthenticateRequestData,
+    SaslAuthenticateResponseData, SaslHandshakeRequestData, SaslHandshakeResponseData,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use reqwest::Method;
 use serde_json::json;
+use sha2::{Digest as _, Sha256};
 
 use super::access::change;
-use super::kafka::KafkaClient;
-use crate::harness::{TOKEN, TestHypercube, send};
+use super::kafka::{KafkaClient, call};
+use crate::harness::{TOKEN, TestHypercube, eventually, send};
 
 const SHA512: ScramMechanism = ScramMechanism::Sha512;
 
@@ -152,7 +157,7 @@ async fn a_login_outlives_its_password_but_not_its_user_or_a_block() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_logins_look_alike_and_are_limited() {
+async fn failed_logins_look_alike_and_delay_a_right_password_without_refusing_it() {
     let cube = start(AccessConfig::default(), "User:*").await;
     let wrong = log_in(&mut plain(&cube).await, "alice", "wrong").await.unwrap();
     assert_eq!(ErrorCode::from(wrong.error_code), ErrorCode::SaslAuthenticationFailed);
@@ -163,7 +168,81 @@ async fn failed_logins_look_alike_and_are_limited() {
         let second = first_round(&mut client, "alice", "wrong").await;
         guesses.push(async move { authenticate(&mut client, second).await });
     }
-    assert!(futures_util::future::join_all(guesses).await.contains(&None));
+    let mut right = plain(&cube).await;
+    let second = first_round(&mut right, "alice", "pässword").await;
+    let began = Instant::now();
+    let (refused, accepted) =
+        tokio::join!(futures_util::future::join_all(guesses), authenticate(&mut right, second));
+    assert!(
+        refused.iter().all(|response| response.as_ref().is_some_and(|response| response.error_code != 0))
+    );
+    assert_eq!(accepted.unwrap().error_code, 0);
+    assert!(began.elapsed() >= Duration::from_secs(3), "ten guesses at once, and then ten a second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_keeps_its_user_and_its_mechanism() {
+    let cube = start(AccessConfig::default(), "User:*").await;
+    set_password(&cube, "bob", Some("secret")).await;
+    let failed = i16::from(ErrorCode::SaslAuthenticationFailed);
+    let mut client = plain(&cube).await;
+    for (user, password, code) in
+        [("alice", "pässword", 0), ("alice", "pässword", 0), ("bob", "secret", failed)]
+    {
+        assert_eq!(log_in(&mut client, user, password).await.unwrap().error_code, code);
+    }
+    assert!(client.is_closed().await);
+    let mut admin = connect(&cube, TOKEN).await.unwrap();
+    assert_eq!(admin.log_in(TOKEN).await, Some(ErrorCode::None));
+    choose(&mut admin, "OAUTHBEARER", 1).await;
+    let message = format!("n,,\x01auth=Bearer {TOKEN}\x01\x01");
+    assert_eq!(authenticate(&mut admin, message).await.unwrap().error_code, failed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_acts_only_as_itself_and_its_session_lasts_a_day_at_most() {
+    let cube = start(AccessConfig::default(), "User:*").await;
+    let token = "hcube_a_token_of_this_test";
+    let sha256 = Sha256Hex(Sha256::digest(token).into());
+    let definition =
+        json!({"sha256": sha256, "verbs": ["publish"], "topics": ["t"], "expires_at_ms": 1u64 << 42});
+    change(&cube, Method::PUT, "/v1/access/tokens/pay", definition).await;
+    for (mechanism, message, is_accepted) in [
+        ("PLAIN", format!("a\0a\0{token}"), true),
+        ("PLAIN", format!("administrator\0a\0{token}"), false),
+        ("OAUTHBEARER", format!("n,a=token:pay,\x01auth=bearer {token}\x01\x01"), true),
+        ("OAUTHBEARER", format!("n,a=administrator,\x01auth=Bearer {token}\x01\x01"), false),
+    ] {
+        let mut client =
+            KafkaClient::with_tls(&cube, cube.peers[0].server.client_address(), "127.0.0.1").await;
+        choose(&mut client, mechanism, 1).await;
+        let response = authenticate(&mut client, message).await.unwrap();
+        let expected = if is_accepted {
+            (ErrorCode::None, 86_400_000)
+        } else {
+            (ErrorCode::SaslAuthenticationFailed, 0)
+        };
+        assert_eq!((response.error_code.into(), response.session_lifetime_ms), expected, "{response:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_gets_the_offsets_of_the_topic_of_the_groups_but_not_its_records() {
+    let cube = start(AccessConfig::default(), "User:*").await;
+    let mut admin = connect(&cube, TOKEN).await.unwrap();
+    add_acls(&mut admin, vec![acl("User:alice", AclResource::Topic, AclOperation::All)]).await;
+    eventually("a commit", async || (admin.commit("t", "g", 0).await == 0).then_some(())).await;
+    let mut client = plain(&cube).await;
+    log_in(&mut client, "alice", "pässword").await;
+    let latest = ListOffsetsPartition::default().with_timestamp(-1);
+    let topic =
+        ListOffsetsTopic::default().with_name(KAFKA_GROUPS.to_owned().into()).with_partitions(vec![latest]);
+    let request = ListOffsetsRequestData::default().with_topics(vec![topic]);
+    assert_eq!(
+        call!(client, ListOffsets, 7, request, ListOffsetsResponseData).topics[0].partitions[0].error_code,
+        0
+    );
+    assert_eq!(client.fetch_code(KAFKA_GROUPS).await, ErrorCode::TopicAuthorizationFailed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,8 +268,9 @@ async fn anonymous_clients_need_acls_and_too_many_acls_change_nothing() {
     let cube = start(AccessConfig { allows_anonymous: true, ..AccessConfig::default() }, "User:alice").await;
     let mut admin = connect(&cube, TOKEN).await.unwrap();
     let write = |principal: &str| acl(principal, AclResource::Topic, AclOperation::Write);
-    let large =
-        |numbers: std::ops::Range<u8>| numbers.map(move |number| write(&format!("User:{number:030000}")));
+    let large = |numbers: std::ops::Range<u8>| {
+        numbers.map(move |number| write("User:a").with_resource_name(format!("{number:030000}").into()))
+    };
     add_acls(&mut admin, large(0..30).collect()).await;
     assert_eq!(
         try_add(&mut admin, large(30..39).chain([write("User:ANONYMOUS")]).collect()).await,
@@ -200,6 +280,9 @@ async fn anonymous_clients_need_acls_and_too_many_acls_change_nothing() {
         try_add(&mut admin, vec![write("User:ANONYMOUS").with_host("127.0.0.1".to_owned().into())]).await,
         [ErrorCode::InvalidRequest]
     );
+    let no_users =
+        ["token:pay", "shop/checkout", "Group:a", "user:a", "User:", &format!("User:{:0256}", 0)].map(write);
+    assert_eq!(try_add(&mut admin, no_users.into()).await, [ErrorCode::InvalidRequest; 6]);
     let mut client = plain(&cube).await;
     assert_eq!(client.publish("t", 0, "x").await.0, ErrorCode::TopicAuthorizationFailed);
     add_acls(&mut admin, vec![write("User:ANONYMOUS")]).await;

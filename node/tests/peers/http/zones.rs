@@ -3,11 +3,12 @@
 use hcube_node::server::Config;
 use kacrab_protocol::generated::fetch_request::FetchTopic;
 use kacrab_protocol::generated::fetch_response::PartitionData;
-use kacrab_protocol::generated::{ApiKey, FetchRequestData, FetchResponseData};
+use kacrab_protocol::generated::{ApiKey, ErrorCode, FetchRequestData, FetchResponseData};
 use reqwest::Method;
 use serde_json::json;
 
 use super::kafka::KafkaClient;
+use super::kafka_declarations::{create, replicas, topic};
 use crate::harness::{TestHypercube, eventually, send};
 
 const MESSAGES: &str = "/v1/topics/t/messages";
@@ -86,6 +87,24 @@ async fn kafka_consumers_read_in_their_rack_and_compacted_topics_at_the_leader()
             assert_eq!(fetch(&cube, first, "t", rack).await.preferred_read_replica, -1);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_consumers_are_only_sent_to_listed_replicas() {
+    let cube = with_message(&["a", "b", "c"]).await;
+    let mut client = KafkaClient::without_tls(cube.peers[0].server.client_address()).await;
+    assert_eq!(create(&mut client, topic("two", 1, 2, &[])).await, ErrorCode::None);
+    cube.publish(0, "two", "hello").await;
+    eventually("the listed follower, and the leader in place of the other one", async || {
+        let listed = replicas(&mut client, "two").await.remove(0);
+        let [leader, follower] = [0, 1].map(|at| usize::try_from(listed[at]).unwrap());
+        let mut sources = Vec::new();
+        for vertex in [follower, 3 - leader - follower] {
+            sources.push(source(&cube, leader, "two", &cube.peers[vertex].zone).await?);
+        }
+        (sources == [follower, leader]).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

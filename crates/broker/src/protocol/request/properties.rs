@@ -1,5 +1,6 @@
 //! How peers treat each request: where it goes, whether it may be repeated, and which feature level it needs.
 
+use hcube_core::access::AccountChange;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Change, Meta};
@@ -155,6 +156,9 @@ impl Request {
                 Isolation::Settled => feature::CUTS,
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
+            Self::ChangeAccounts(change) if matches!(**change, AccountChange::SetClientQuotas(_)) => {
+                feature::CLIENT_QUOTAS
+            }
             Self::ChangeAccounts(_) => feature::ACCOUNTS,
             Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use super::{AccountChange, Accounts, ScramCredential, ScramMechanism, ScramUser, TokenSecret};
 use crate::access::codec::{read_text, write_text};
-use crate::access::{AccessChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet};
+use crate::access::{
+    AccessChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet, ClientQuotaChange,
+};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::tree::CollectTree as _;
 
@@ -23,6 +25,9 @@ impl Accounts {
     pub(super) fn rule_bytes(&self) -> usize {
         let mut out = Vec::new();
         self.write_rules(&mut out);
+        if !self.quotas.is_empty() {
+            self.quotas.write(&mut out);
+        }
         out.len()
     }
 
@@ -69,6 +74,7 @@ impl Accounts {
                 .list("uses", |reader| Ok((read_hash(reader)?, reader.u64("time")?)))?
                 .into_iter()
                 .collect_tree(),
+            quotas: Arc::default(),
         })
     }
 }
@@ -118,6 +124,10 @@ impl AccountChange {
                 write_text(out, user);
                 out.flag(*is_blocked);
             }
+            Self::SetClientQuotas(changes) => {
+                out.u8(9);
+                out.list(changes.iter(), |out, change| change.write(out));
+            }
         }
     }
 
@@ -145,6 +155,7 @@ impl AccountChange {
             6 => Self::AddAcls(reader.list("ACLs", read_acl)?),
             7 => Self::RemoveAcls(reader.list("ACLs", read_acl)?),
             8 => Self::SetBlocked(read_text(reader, "user")?, reader.flag("block")?),
+            9 => Self::SetClientQuotas(reader.list("quotas", ClientQuotaChange::read)?),
             tag => return Err(DecodeError::Unknown { what: "account change", value: tag.into() }),
         })
     }
