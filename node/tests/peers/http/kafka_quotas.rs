@@ -104,7 +104,13 @@ async fn quotas_are_described_as_declared_and_outlive_a_new_policy() {
     ] {
         assert_eq!(alter(admin, refused).await, ErrorCode::InvalidRequest);
     }
-    change(&cube, Method::PUT, "/v1/access", json!({"quotas": {"default": {"topics": 5}}})).await;
+    change(
+        &cube,
+        Method::PUT,
+        "/v1/access",
+        json!({"namespaces": [], "grants": {}, "quotas": {"default": {"topics": 5}}}),
+    )
+    .await;
     let all =
         ["default consumer_byte_rate=7", "alice producer_byte_rate=2048", "alice request_percentage=0.5"];
     for (filter, expected) in [

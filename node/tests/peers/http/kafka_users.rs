@@ -204,8 +204,7 @@ async fn a_token_acts_only_as_itself_and_its_session_lasts_a_day_at_most() {
     let cube = start(AccessConfig::default(), "User:*").await;
     let token = "hcube_a_token_of_this_test";
     let sha256 = Sha256Hex(Sha256::digest(token).into());
-    let definition =
-        json!({"sha256": sha256, "verbs": ["publish"], "topics": ["t"], "expires_at_ms": 1u64 << 42});
+    let definition = json!({"sha256": sha256, "rights": {"verbs": ["publish"], "topics": ["t"], "expires_at_ms": 1u64 << 42}});
     change(&cube, Method::PUT, "/v1/access/tokens/pay", definition).await;
     for (mechanism, message, is_accepted) in [
         ("PLAIN", format!("a\0a\0{token}"), true),
