@@ -90,6 +90,9 @@ pub const STAMPS: u32 = 5;
 /// Users share their transactional IDs.
 pub const SHARED_IDS: u32 = 5;
 
+/// Users have [`ClientQuotas`](crate::access::ClientQuotas), in the log and the snapshots of the metadata shard.
+pub const CLIENT_QUOTAS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.
