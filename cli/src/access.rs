@@ -4,6 +4,7 @@ use anyhow::{anyhow, bail};
 use hcube_api::access::AccessRules;
 use hcube_api::accounts::{AccessDetails, BlockTarget, RightQuery};
 use hcube_cli_common::connection::Connection;
+use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table};
 use hcube_core::access::{AdmittedNamespaces, Grantee};
 use serde_json::json;
@@ -13,7 +14,10 @@ use crate::access::args::{AuthCommand, BlockArgs};
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 
+pub mod acl;
 pub mod args;
+pub mod quota;
+mod rights;
 pub mod token;
 pub mod user;
 
@@ -65,8 +69,12 @@ pub async fn set_blocked(
 ) -> anyhow::Result<()> {
     let administration = Administration::find(&admin, connection, forward).await?;
     let body = BlockTarget { identity };
-    let rules =
-        administration.admins().call(async |admin| admin.set_blocked(&body, is_blocked).await).await?;
+    let rules = administration
+        .admins()
+        .call(async |admin| admin.set_blocked(&body, is_blocked).await)
+        .await
+        .map_err(explain)?;
+    administration.report_open(output);
     let identity = &body.identity;
     if is_blocked {
         output.info(format_args!("{identity} is blocked; to undo this, run `hcube unblock '{identity}'`"));
@@ -79,6 +87,14 @@ pub async fn set_blocked(
     }
     let key = if is_blocked { "blocked" } else { "unblocked" };
     if output.is_json() { output.json(&json!({ key: identity })) } else { Ok(()) }
+}
+
+/// A token or a user that does not exist has its own next step.
+fn explain(error: hcube_client::Error) -> anyhow::Error {
+    match error.problem().filter(|problem| problem.extra.contains_key("identity")) {
+        Some(problem) => ExitError::not_found(&*problem.detail).into(),
+        None => error.into(),
+    }
 }
 
 /// Finds another block that includes the identity.
@@ -112,14 +128,13 @@ fn rules_table(details: &AccessDetails) -> Table {
             joined(&grant.topics),
         ]);
     }
-    for (name, rights) in &rules.tokens {
-        let who = format!("token:{name}");
-        table.row([
-            format!("token {name}"),
-            who,
-            rights_text(&rights.verbs, details.observing_tokens.contains(name)),
-            joined(&rights.topics),
-        ]);
+    for (name, token) in token::listed(details) {
+        for [rights, topics] in token.rows() {
+            table.row([format!("token {name}"), format!("token:{name}"), rights, topics]);
+        }
+    }
+    for (tenant, limits) in quota::described(&rules.policy.quotas) {
+        table.row(["quota", tenant, &limits, "all"]);
     }
     for identity in rules.blocked.iter().map(ToString::to_string).chain(details.blocked_users.clone()) {
         table.row(["block", &identity, "nothing", "all"]);

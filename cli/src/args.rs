@@ -10,7 +10,9 @@ use hcube_verify::bench::BenchArgs;
 use hcube_verify::demo::DemoArgs;
 use hcube_verify::verify::VerifyArgs;
 
+use crate::access::acl::args::AclCommand;
 use crate::access::args::{AuthCommand, BlockArgs, TokenCommand, UserCommand};
+use crate::access::quota::args::QuotaCommand;
 use crate::archive::args::ArchiveSubcommand;
 use crate::cluster::args::ClusterCommand;
 use crate::cluster::console::args::ConsoleArgs;
@@ -25,6 +27,7 @@ use crate::topics::backup::args::{BackupArgs, RestoreArgs};
 use crate::topics::group::args::{AckArgs, GroupCommand, WorkArgs};
 use crate::topics::topic::args::TopicCommand;
 
+pub mod checked;
 pub mod list;
 pub mod position;
 pub mod short;
@@ -180,12 +183,18 @@ pub enum Command {
     /// Open the web console, which shows the hypercube, messages, consumer groups and problems; prints its address
     #[command(aliases = ["ui", "dashboard", "web"])]
     Console(ConsoleArgs),
-    /// Create, renew and revoke tokens for clients outside of Kubernetes
-    #[command(subcommand)]
+    /// Create, alter, renew and revoke tokens for clients outside of Kubernetes
+    #[command(subcommand, alias = "tokens")]
     Token(TokenCommand),
     /// Create, list and delete users for Kafka clients with SCRAM
-    #[command(subcommand)]
+    #[command(subcommand, alias = "users")]
     User(UserCommand),
+    /// Create, list and delete the ACLs that give rights to Kafka's users
+    #[command(subcommand, alias = "acls")]
+    Acl(AclCommand),
+    /// Limit the rates of tokens, users and namespaces, and the number of topics
+    #[command(subcommand, alias = "quotas")]
+    Quota(QuotaCommand),
     /// Check rights, and list the access rules
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -248,6 +257,11 @@ impl Command {
             Self::Bench(args) => args.peers.is_some(),
             _ => false,
         }
+    }
+
+    /// Whether the command starts or changes peers of this machine, whichever hypercube is selected.
+    pub fn ignores_endpoint(&self) -> bool {
+        self.runs_peers() || matches!(self, Self::Server(_))
     }
 
     /// Whether the command starts peers on this machine, which only works on Linux.
@@ -330,7 +344,9 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Cli, clap::Error> {
-        Cli::try_parse_from(line.split_whitespace())
+        short::from_matches(
+            &short::with_cluster_quotas(Cli::command()).try_get_matches_from(line.split_whitespace())?,
+        )
     }
 
     #[test]
@@ -464,6 +480,16 @@ mod tests {
             "hcube clients",
             "hcube cluster config 101",
             "hcube config set endpoint server1:8000",
+            "hcube group alter billing --attempts 3",
+            "hcube group retry billing --all",
+            "hcube group discard billing 0:17 3:4",
+            "hcube backup 2026-12-17T08:00/all",
+            "hcube backup ./status",
+            "hcube security acl create --allow-principal User:a --operation describe_configs --cluster --allow-host *",
+            "hcube security acl delete --allow-principal a --no-confirm",
+            "hcube security user ls",
+            "hcube cluster quotas alter --add producer_byte_rate=1000 --name user=a",
+            "hcube cluster quotas describe --default user",
         ] {
             assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());
         }
@@ -537,6 +563,21 @@ mod tests {
             "hcube k8s grant create invoices --to billing --can publish --topics a",
             "hcube k8s grant create invoices --to billing/invoicer --can publish",
             "hcube topic alter a --read-replicas 17",
+            "hcube backup s3://bucket/nightly",
+            "hcube backup gs:/bucket",
+            "hcube backup status",
+            "hcube restore s3://bucket/nightly --check",
+            "hcube group alter a g",
+            "hcube group alter a g --from latest",
+            "hcube work a --group g --timeout 0s -- cat",
+            "hcube token alter ci",
+            "hcube token alter ci --add --remove --topics a",
+            "hcube acl create --allow-principal a --topic t",
+            "hcube acl create --allow-principal a --topic t --operation read --allow-host 10.0.0.1",
+            "hcube quota set token:ci",
+            "hcube quota set --topics 5",
+            "hcube quota alter --name client-id=a --add producer_byte_rate=1",
+            "hcube quota alter --name user=a --add consumer_byte_rate=1",
             "hcube verify --scale 8..3",
             "hcube verify --scale 0..3",
             "hcube verify --peers 2 --duration 1s",

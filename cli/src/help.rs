@@ -2,6 +2,7 @@
 
 pub mod completion;
 pub mod explain;
+pub mod headings;
 pub mod manual;
 #[cfg(test)]
 pub mod reference;

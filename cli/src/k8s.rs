@@ -31,7 +31,10 @@ pub async fn connect(args: &KubeArgs) -> anyhow::Result<PortForward> {
 
 async fn forward(access: &KubeAccess, names: ObjectNames, args: &KubeArgs) -> anyhow::Result<PortForward> {
     let service_account = args.service_account.as_deref().filter(|name| !name.is_empty());
-    PortForward::open(access.client.clone(), names, service_account.unwrap_or("default")).await
+    let mut forward =
+        PortForward::open(access.client.clone(), names, service_account.unwrap_or("default")).await?;
+    forward.has_chosen_account = service_account.is_some();
+    Ok(forward)
 }
 
 /// Runs `hcube k8s`.

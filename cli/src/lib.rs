@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::parser::ValueSource;
-use clap::{CommandFactory as _, FromArgMatches as _, Parser as _};
+use clap::{CommandFactory as _, Parser as _};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit;
 use hcube_cli_common::output::{Output, StdoutClosed, print_error, with_causes};
@@ -68,13 +68,13 @@ fn parse_node_args() -> Option<(Cli, Target)> {
 /// Parses the arguments and selects the target. Exits on a usage error.
 fn parse_args() -> (Cli, Target) {
     let is_plugin = std::env::args().next().is_some_and(|program| k8s::args::is_plugin(&program));
-    let mut definition = Cli::command();
+    let mut definition = help::headings::add(args::short::with_cluster_quotas(Cli::command()));
     if is_plugin {
         definition = definition.bin_name("kubectl hcube");
     }
     let matches = definition.try_get_matches_from_mut(std::env::args_os());
     let matches = matches.unwrap_or_else(|error| add_tip(error).exit());
-    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let mut cli = args::short::from_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Command::Short(short) = cli.command {
         cli.command = short.expand();
     }
@@ -89,6 +89,18 @@ fn parse_args() -> (Cli, Target) {
         command if command.is_local() && kube == Some(ValueSource::CommandLine) => {
             usage_error("this command does not support Kubernetes options")
         }
+        command
+            if command.ignores_endpoint()
+                && sources.endpoint == Some(ValueSource::CommandLine)
+                && !cli.global.endpoint.iter().all(|url| is_loopback(url)) =>
+        {
+            usage_error(
+                "this command only concerns this machine; remove --endpoint, or run the command on that one",
+            )
+        }
+        Command::Publish(args) if args.atomic && args.publisher.is_some() && args.sequence.is_none() => {
+            usage_error("with --atomic, a publisher needs --sequence, a number that rises with each publish")
+        }
         command if command.is_local() => Target::Endpoints,
         Command::Bench(args) if args.pods.is_some() => match sources.endpoint {
             Some(ValueSource::CommandLine) => usage_error(
@@ -102,6 +114,13 @@ fn parse_args() -> (Cli, Target) {
         _ => sources.target().unwrap_or_else(|reason| usage_error(reason)),
     };
     (cli, target)
+}
+
+fn is_loopback(endpoint: &str) -> bool {
+    let url = hcube_client::parse_endpoint(endpoint.trim());
+    url.is_ok_and(|url| {
+        url.host_str().is_some_and(|host| ["localhost", "[::1]"].contains(&host) || host.starts_with("127."))
+    })
 }
 
 fn run_to_end(cli: Cli, target: Target, output: &Output) -> anyhow::Result<()> {
@@ -215,11 +234,13 @@ async fn run_command(
         Command::Restore(args) => topics::backup::restore::run(args, connection, output).await,
         Command::Replica(command) => cluster::replica::run(command, &client()?, output).await,
         Command::Route(args) => cluster::route(args, &client()?, output).await,
+        Command::Quota(command) => access::quota::run(command, connection, forward, output).await,
         Command::Cluster(command) => cluster::run(command, connection, forward, output).await,
         Command::Top(args) => top::run(args, connection, output).await,
         Command::Console(args) => cluster::console::run(args, connection, output).await,
         Command::Token(command) => access::token::run(command, connection, forward, output).await,
         Command::User(command) => access::user::run(command, connection, forward, output).await,
+        Command::Acl(command) => access::acl::run(command, connection, forward, output).await,
         Command::Auth(command) => access::auth(command, connection, forward, output).await,
         Command::Block(args) => access::set_blocked(args, true, connection, forward, output).await,
         Command::Unblock(args) => access::set_blocked(args, false, connection, forward, output).await,

@@ -31,6 +31,7 @@ mod times;
 mod topics;
 mod trace_context;
 mod transactions;
+mod unused;
 mod upgrade;
 mod usage;
 mod zone;

@@ -273,6 +273,19 @@ impl Args {
         settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// The settings that have no effect, each with the one that it needs. A refusal would stop the upgrade of a peer that has them.
+    fn ineffective(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let has_plaintext = self.kafka_plaintext_port.as_ref().is_some_and(|port| !port.trim().is_empty());
+        let is_announced = self.announced_address.as_ref().is_some_and(|address| !address.host().is_empty());
+        let is_shared = self.shared_host.iter().any(|address| !address.host().is_empty());
+        let settings = [
+            ("HCUBE_KAFKA_ANONYMOUS", "HCUBE_KAFKA_PLAINTEXT_PORT", self.kafka_anonymous && !has_plaintext),
+            ("HCUBE_KAFKA_REAUTH_MS", "HCUBE_TLS_DIR", self.kafka_reauth_ms > 0 && self.tls_dir.is_none()),
+            ("HCUBE_ANNOUNCED_ADDRESS", "HCUBE_SHARED_HOSTS", is_announced && !is_shared),
+        ];
+        settings.into_iter().filter_map(|(setting, needed, lacks)| lacks.then_some((setting, needed)))
+    }
+
     /// Without TLS, clients are not authenticated. That is only safe if they are on this machine.
     fn check_exposure(&self) -> anyhow::Result<()> {
         let exposed = [self.client_listen, self.admin_listen, self.peer_listen];
@@ -305,6 +318,9 @@ fn address(text: &str) -> Result<String, String> {
 pub fn main_with(args: &Args, end: Option<oneshot::Receiver<()>>) -> anyhow::Result<()> {
     hcube_process::init_logging(args.log_json);
     let (config, http) = args.config()?;
+    for (setting, needed) in args.ineffective() {
+        tracing::warn!("{setting} has no effect without {needed}; set that too, or remove it");
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let end = async {
         match end {

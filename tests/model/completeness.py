@@ -37,6 +37,7 @@ LEFT_OUT = {
     "has a constant response": "ListPartitionReassignments DescribeClientQuotas AlterClientQuotas",
     "users have no HTTP, which the views need; tests/kafka/acls.py compares their rights with Kafka":
         "listUsers DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials",
+    "changes settings that the model's groups do not vary; node/tests/peers/http/declarations.rs checks it": "alterGroup",
     "a transport of the Rust client, which `hcube verify` checks": "publishStream",
     "reports ranges of offsets and timers; the model compares the number in flight": "listDeliveries",
     "the model compares the effects of settings, and changes them incrementally": "DescribeConfigs AlterConfigs",

@@ -5,28 +5,46 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use hcube_api::accounts::RESOURCES;
 use hcube_cli_common::units::{Bound, parse_duration};
-use hcube_core::access::{AccessAction, Grantee, InvalidUser, Principal, Right, TopicPattern, UserName};
+use hcube_core::access::{AccessAction, Grantee, InvalidUser, Principal, UserName};
 use hcube_core::topic::Name;
 
-use crate::args::list::{item, verb};
+use super::rights::{AlterMode, RightPairs};
+use crate::args::checked::Checked;
 use crate::cluster::args::AdminArgs;
 
 /// Arguments of `hcube token`. All of them need the administration port.
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
     /// Create a token for a client outside of Kubernetes; printed once
+    #[command(
+        after_help = CREATE_EXAMPLES,
+        mut_arg("verbs", |arg| arg.required(true)),
+        mut_arg("topics", |arg| arg.required(true))
+    )]
     Create {
         /// Name of the token; its holder has the identity token:NAME
         name: Name,
-        /// What the holder may do, separated by commas
-        #[arg(long = "can", value_name = "VERBS", value_delimiter = ',', required = true, value_parser = verb())]
-        verbs: Vec<Right>,
-        /// Topics, separated by commas; a name that ends with '*' is a prefix
-        #[arg(long, value_name = "TOPICS", value_delimiter = ',', required = true, value_parser = item::<TopicPattern>)]
-        topics: Vec<TopicPattern>,
+        #[command(flatten)]
+        rights: Checked<RightPairs>,
         /// Time until the token expires, such as 12h or 30d, or never
         #[arg(long, value_name = "TIME", default_value = "90d", value_parser = parse_expiry)]
         expires: Bound,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Replace, add or remove rights of a token; its secret stays, and open connections follow at once
+    #[command(
+        aliases = ["edit", "update", "set"],
+        after_help = ALTER_EXAMPLES,
+        group = clap::ArgGroup::new("change").args(["verbs", "topics"]).required(true).multiple(true)
+    )]
+    Alter {
+        /// Name of the token
+        name: Name,
+        #[command(flatten)]
+        mode: AlterMode,
+        #[command(flatten)]
+        rights: Checked<RightPairs>,
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -55,6 +73,7 @@ pub enum TokenCommand {
         admin: AdminArgs,
     },
     /// Revoke a token; connections that use it are refused at once
+    #[command(aliases = ["delete", "rm", "remove"])]
     Revoke {
         /// Name of the token
         name: Name,
@@ -63,10 +82,21 @@ pub enum TokenCommand {
     },
 }
 
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  hcube token create ci --can publish,subscribe --topics 'ci.*'
+  hcube token create mailer --can subscribe --topics orders --can publish --topics mails";
+
+const ALTER_EXAMPLES: &str = "\
+Examples:
+  hcube token alter ci --add --topics builds                  the same rights for one more topic
+  hcube token alter ci --remove --can publish
+  hcube token alter ci --can subscribe --topics 'ci.*'        only this right from now on";
+
 /// Arguments of `hcube user`. All of them need the administration port.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512; give it rights with kafka-acls
+    /// Create a user for SCRAM-SHA-256 and SCRAM-SHA-512; give it rights with `hcube acl create`
     #[command(alias = "add")]
     Create {
         /// The name with which it logs in; ACLs call it User:NAME
@@ -116,7 +146,7 @@ pub enum AuthCommand {
         #[arg(long = "as", value_name = "IDENTITY")]
         identity: Option<Principal>,
     },
-    /// List admitted namespaces, grants, tokens and blocks; needs the administration port
+    /// List admitted namespaces, grants, tokens, quotas and blocks; needs the administration port
     Rules {
         #[command(flatten)]
         admin: AdminArgs,

@@ -10,13 +10,15 @@ use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table};
 use hcube_cli_common::units::Bound;
-use hcube_core::access::{Right, Verb};
+use hcube_core::access::{Right, TopicPattern, TopicRights, Verb, rights_for, split_rights};
 use hcube_core::topic::Name;
 use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::args::TokenCommand;
+use super::rights::RightPairs;
+use crate::args::checked::Checked;
 use crate::cluster::Administration;
 use crate::k8s::PortForward;
 use crate::rough_time::about;
@@ -24,13 +26,39 @@ use crate::topics::topic::age_text;
 
 /// A token in the JSON output. One that does not observe and was never renewed has only its rights.
 #[derive(Debug, Serialize)]
-struct ListedToken<'t> {
+pub(super) struct ListedToken<'t> {
     #[serde(flatten)]
     rights: &'t TokenRights,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     observe: bool,
+    /// All rights, if they have different topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topics_by_right: Option<&'t TopicRights>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     previous_secrets: Vec<&'t SecretStatus>,
+}
+
+impl ListedToken<'_> {
+    fn all_rights(&self) -> TopicRights {
+        let rights = self
+            .rights
+            .verbs
+            .iter()
+            .map(|verb| Right::from(*verb))
+            .chain(self.observe.then_some(Right::Observe));
+        self.topics_by_right.cloned().unwrap_or_else(|| rights_for(rights, &self.rights.topics))
+    }
+
+    /// The columns `may` and `topics`, with at least one row.
+    pub(super) fn rows(&self) -> Vec<[String; 2]> {
+        let row = |(rights, topics): (Vec<Right>, Vec<TopicPattern>)| {
+            [joined(rights.into_iter().map(Right::as_str)), joined(topics)]
+        };
+        match self.topics_by_right {
+            Some(rights) => split_rights(rights).into_iter().map(row).collect(),
+            None => vec![[rights_text(&self.rights.verbs, self.observe), joined(&self.rights.topics)]],
+        }
+    }
 }
 
 /// JSON output of `hcube token create` and `renew`.
@@ -49,8 +77,9 @@ pub async fn run(
     forward: Option<&PortForward>,
     output: &Output,
 ) -> anyhow::Result<()> {
-    use TokenCommand::{Create, List, Renew, Retire, Revoke};
+    use TokenCommand::{Alter, Create, List, Renew, Retire, Revoke};
     let (Create { admin, .. }
+    | Alter { admin, .. }
     | Renew { admin, .. }
     | Retire { admin, .. }
     | List { admin }
@@ -65,24 +94,45 @@ pub async fn run(
         })
     };
     match command {
-        Create { name, verbs, topics, expires, .. } => {
+        Create { name, rights: Checked(pairs), expires, .. } => {
             if find(&name).is_ok() {
                 bail!(
-                    "token {name} exists; `hcube token renew {name}` prints a new secret with the same rights and consumer groups"
+                    "token {name} exists; `hcube token renew {name}` prints a new secret, and `hcube token alter {name}` changes its rights"
                 );
             }
             let (text, RenewToken { sha256, expires_at_ms }) = new_secret(expires);
+            let all = pairs.merged();
+            let mut rules = split_rights(&all).into_iter();
+            let (first, topics) = rules.next().unwrap_or_default();
             let rights = TokenRights {
-                verbs: verbs.iter().filter_map(|right| right.verb()).collect(),
+                verbs: first.iter().filter_map(|right| right.verb()).collect(),
                 topics,
                 expires_at_ms,
             };
-            let token = TokenDefinition::new(PutToken { sha256, rights }, verbs.contains(&Right::Observe));
+            let mut token =
+                TokenDefinition::new(PutToken { sha256, rights }, first.contains(&Right::Observe));
+            token.further_rights = RightPairs(rules.collect()).merged();
             admins.call(async |admin| admin.define_token(&name, &token).await).await?;
-            print_secret(&name, &text, (&token.rights, token.observe), output)
+            administration.report_open(output);
+            let topics_by_right = Some(&all).filter(|_| !token.further_rights.is_empty());
+            let listed = ListedToken {
+                rights: &token.rights,
+                observe: token.observe,
+                topics_by_right,
+                previous_secrets: Vec::new(),
+            };
+            print_secret(&name, &text, listed, output)
+        }
+        Alter { name, mode, rights: Checked(pairs), .. } => {
+            let patch = pairs.into_patch(mode, &find(&name)?.all_rights())?;
+            let details = admins.call(async |admin| admin.alter_token(&name, &patch).await).await?;
+            let mut tokens = listed(&details);
+            tokens.retain(|other, _| **other == name);
+            administration.report_open(output);
+            output.document(&tokens, |tokens| table(tokens, &details.secrets, now_ms()))
         }
         Renew { name, expires, .. } => {
-            let ListedToken { rights, observe, .. } = *find(&name)?;
+            let ListedToken { rights, observe, topics_by_right, .. } = *find(&name)?;
             let (text, secret) = new_secret(expires);
             admins
                 .call(async |admin| admin.renew_token(&name, &secret).await)
@@ -92,10 +142,11 @@ pub async fn run(
                 let expiry = expiry_text(rights.expires_at_ms, now_ms());
                 output.info(format_args!("the previous secret {expiry}; when all clients have the new one, run `hcube token retire {name}`"));
             }
+            let rights = &TokenRights { expires_at_ms: secret.expires_at_ms, ..rights.clone() };
             print_secret(
                 &name,
                 &text,
-                (&TokenRights { expires_at_ms: secret.expires_at_ms, ..rights.clone() }, observe),
+                ListedToken { rights, observe, topics_by_right, previous_secrets: Vec::new() },
                 output,
             )
         }
@@ -128,31 +179,34 @@ fn new_secret(expires: Bound) -> (String, RenewToken) {
     (text, RenewToken { sha256, expires_at_ms })
 }
 
-fn print_secret(
-    name: &Name,
-    text: &str,
-    (rights, observe): (&TokenRights, bool),
-    output: &Output,
-) -> anyhow::Result<()> {
+fn print_secret(name: &Name, text: &str, listed: ListedToken<'_>, output: &Output) -> anyhow::Result<()> {
     output.info(format_args!(
         "token {name} {}; it is printed only once. Save it in a file, for --token-file or HCUBE_TOKEN_FILE",
-        expiry_text(rights.expires_at_ms, now_ms())
+        expiry_text(listed.rights.expires_at_ms, now_ms())
     ));
     if output.is_json() {
-        let listed = ListedToken { rights, observe, previous_secrets: Vec::new() };
         return output.json(&CreatedToken { name: name.as_str(), token: text, listed });
     }
     output.line(text.as_bytes())
 }
 
-fn listed(details: &AccessDetails) -> BTreeMap<&Name, ListedToken<'_>> {
+pub(super) fn listed(details: &AccessDetails) -> BTreeMap<&Name, ListedToken<'_>> {
     let tokens = details.rules.tokens.iter().map(|(name, rights)| {
         let previous_secrets = details
             .secrets
             .iter()
             .filter(|secret| secret.previous && secret.token == name.as_str())
             .collect();
-        (name, ListedToken { rights, observe: details.observing_tokens.contains(name), previous_secrets })
+        let observe = details.observing_tokens.contains(name);
+        (
+            name,
+            ListedToken {
+                rights,
+                observe,
+                topics_by_right: details.token_rights.get(name),
+                previous_secrets,
+            },
+        )
     });
     tokens.collect()
 }
@@ -166,17 +220,14 @@ fn table(tokens: &BTreeMap<&Name, ListedToken<'_>>, secrets: &[SecretStatus], no
     };
     let mut table = Table::new(["token", "may", "topics", "expiry"]);
     let mut uses = Vec::new();
-    for (name, ListedToken { rights, observe, previous_secrets }) in tokens {
-        table.row([
-            name.to_string(),
-            rights_text(&rights.verbs, *observe),
-            joined(&rights.topics),
-            expiry_text(rights.expires_at_ms, now_ms),
-        ]);
-        uses.push(
-            secrets.iter().find(|secret| secret.token == name.as_str()).and_then(used).unwrap_or_default(),
-        );
-        for secret in previous_secrets {
+    for (name, token) in tokens {
+        let last_use =
+            secrets.iter().find(|secret| secret.token == name.as_str()).and_then(used).unwrap_or_default();
+        for [rights, topics] in token.rows() {
+            table.row([name.to_string(), rights, topics, expiry_text(token.rights.expires_at_ms, now_ms)]);
+            uses.push(last_use.clone());
+        }
+        for secret in &token.previous_secrets {
             table.row([&format!("{name} (previous)"), "", "", &expiry_text(secret.expires_at_ms, now_ms)]);
             uses.push(used(secret).unwrap_or_default());
         }

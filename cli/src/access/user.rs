@@ -51,8 +51,9 @@ pub async fn run(
     };
     let change = SetPassword { user: name.name().to_owned(), password };
     admins.call(async |admin| admin.set_password(&change).await).await?;
+    administration.report_open(output);
     let acls = list.users.get(name.principal()).map_or(0, |user| user.acls.len() as u64);
-    output.info(format_args!("{name} {done}; it has {}, which kafka-acls manages", counted(acls, "ACL")));
+    output.info(format_args!("{name} {done}; it has {}, which `hcube acl` manages", counted(acls, "ACL")));
     if output.is_json() { output.json(&json!({ done: name })) } else { Ok(()) }
 }
 

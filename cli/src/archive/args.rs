@@ -15,7 +15,8 @@ pub enum ArchiveSubcommand {
     /// Start the continuous backup, or change its settings; waits for a restore point
     ///
     /// Each peer reads the credentials from its own directory archive-credentials, in /etc/hcube or in the directory of the local
-    /// hypercube. On Kubernetes, set spec.archive instead.
+    /// hypercube. With the same URL, options that are left out keep their values; to remove one, disable the archive first. On
+    /// Kubernetes, set spec.archive instead.
     Enable {
         /// s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH, or a directory that all peers share
         #[arg(value_name = "URL")]

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{ArgMatches, FromArgMatches as _, Subcommand};
 use hcube_cli_common::printer::FilterArgs;
 use hcube_core::access::TopicPattern;
 
-use crate::args::Command;
+use crate::access::acl::args::AclCommand;
+use crate::access::args::UserCommand;
+use crate::access::quota::args::QuotaCommand;
+use crate::args::{Cli, Command, Global};
 use crate::cluster::args::{ClusterCommand, PeerChoice, StatusArgs};
 use crate::install::local::args::{DownArgs, LocalCommand, LogsArgs, UpArgs};
 use crate::messages::args::{PullArgs, ReadArgs};
@@ -58,6 +61,41 @@ pub enum ShortCommand {
         /// Text in the value
         text: String,
     },
+    /// The same as `hcube acl` and `hcube user`
+    #[command(hide = true, subcommand)]
+    Security(SecurityCommand),
+}
+
+/// The commands of `rpk security`.
+#[derive(Debug, Subcommand)]
+pub enum SecurityCommand {
+    /// The same as `hcube acl`
+    #[command(subcommand)]
+    Acl(AclCommand),
+    /// The same as `hcube user`
+    #[command(subcommand)]
+    User(UserCommand),
+}
+
+/// Adds `hcube cluster quotas`, the place of `hcube quota` in `rpk`.
+pub fn with_cluster_quotas(definition: clap::Command) -> clap::Command {
+    let quotas = QuotaCommand::augment_subcommands(clap::Command::new("quotas"));
+    let quotas =
+        quotas.about("The same as `hcube quota`").alias("quota").hide(true).subcommand_required(true);
+    definition.mut_subcommand("cluster", |cluster| cluster.subcommand(quotas))
+}
+
+/// Reads the matches of [`with_cluster_quotas`].
+pub fn from_matches(matches: &ArgMatches) -> Result<Cli, clap::Error> {
+    let Some(quotas) =
+        matches.subcommand_matches("cluster").and_then(|cluster| cluster.subcommand_matches("quotas"))
+    else {
+        return Cli::from_arg_matches(matches);
+    };
+    Ok(Cli {
+        global: Global::from_arg_matches(matches)?,
+        command: Command::Quota(QuotaCommand::from_arg_matches(quotas)?),
+    })
 }
 
 impl ShortCommand {
@@ -68,6 +106,8 @@ impl ShortCommand {
             Self::Down(args) => Command::Local(LocalCommand::Down(args)),
             Self::Logs(args) => Command::Local(LocalCommand::Logs(args)),
             Self::Status(args) => Command::Cluster(ClusterCommand::Status(args)),
+            Self::Security(SecurityCommand::Acl(command)) => Command::Acl(command),
+            Self::Security(SecurityCommand::User(command)) => Command::User(command),
             Self::Topics => Command::Topic(TopicCommand::List),
             Self::Lag(args) => Command::Group(GroupCommand::Lag(args)),
             Self::Dead(group) => Command::Group(GroupCommand::Dead { group }),

@@ -7,6 +7,7 @@ use hcube_api::Code;
 
 use super::Cli;
 use super::position::parse_position;
+use crate::topics::backup::args::RESTORE_ARCHIVE;
 
 /// Commands, what users of other tools write after them, and the tip. `*` is any command. The first match wins.
 const TIPS: &[(&str, &str, &str)] = &[
@@ -31,7 +32,21 @@ const TIPS: &[(&str, &str, &str)] = &[
         "compact compaction",
         "use `hcube topic alter TOPIC --compact`; peers then compact it by themselves",
     ),
-    ("hcube", "stream streams str subject queue", "use `hcube topic list` and `hcube topic describe TOPIC`"),
+    ("hcube", "stream streams str subject", "use `hcube topic list` and `hcube topic describe TOPIC`"),
+    (
+        "hcube",
+        "queue queues",
+        "a work queue is a topic with a group: use `hcube topic create TOPIC` and `hcube group create TOPIC GROUP --order none`",
+    ),
+    ("hcube|hcube topic|hcube local|hcube server", "scrub repair fsck", "use `hcube cluster scrub`"),
+    ("hcube archive", "restore recover import load", RESTORE_ARCHIVE),
+    (
+        "hcube archive",
+        "backup snapshot create start",
+        "use `hcube archive enable URL`, and then `hcube archive checkpoint`",
+    ),
+    ("hcube token", "grant", "use `hcube token alter NAME --add --can VERBS --topics TOPICS`"),
+    ("hcube user", "alter update passwd", "use `hcube user create NAME --password-file FILE --replace`"),
     (
         "hcube",
         "txn txns tx abort",
@@ -90,8 +105,8 @@ const TIPS: &[(&str, &str, &str)] = &[
     ("*", "restore import load", "use `hcube restore DIRECTORY`"),
     (
         "hcube",
-        "users acl acls security whoami",
-        "see `hcube token` and `hcube user` for clients, and `hcube auth` for rights",
+        "whoami role roles",
+        "see `hcube token`, `hcube user` and `hcube acl` for clients, and `hcube auth` for rights",
     ),
     (
         "hcube",
@@ -139,6 +154,27 @@ const TIPS: &[(&str, &str, &str)] = &[
         "all topics have the same number of replicas: see `hcube cluster set --replication 5`",
     ),
     ("hcube topic alter", "--name", RENAME),
+    ("hcube group alter", "--from --to", "use `hcube group reset GROUP --to POSITION`"),
+    (
+        "hcube token alter",
+        "--expires",
+        "each secret has its expiry: use `hcube token renew NAME --expires TIME`",
+    ),
+    (
+        "hcube acl create|hcube security acl create",
+        "--producer --consumer",
+        "use --operation write for a producer, and --operation read with --topic and --group for a consumer",
+    ),
+    (
+        "hcube user create|hcube security user create",
+        "-p --password",
+        "other accounts can see arguments: use --password-file, with - for stdin",
+    ),
+    (
+        "hcube publish|hcube set",
+        "--delay --ttl --expires",
+        "a single message has no delay or expiry; topics have --retention-age, and groups --backoff",
+    ),
     ("hcube topic purge", "--keep", "use --before -100 to keep the last hundred messages"),
     ("hcube topic purge", "--all", "all messages are deleted, unless --before is given"),
     ("hcube topic delete|hcube group delete", "-f", "the command does not ask, so leave this option out"),
@@ -268,6 +304,11 @@ mod tests {
             ("hcube publish t --transaction", "--atomic"),
             ("hcube publish t --tombstone", "hcube unset"),
             ("hcube scale 5", "kubectl scale"),
+            ("hcube scrub", "hcube cluster scrub"),
+            ("hcube queue create jobs", "--order none"),
+            ("hcube archive restore s3://b", "--restore"),
+            ("hcube backup s3://b", "hcube archive enable"),
+            ("hcube token alter t --expires 1d", "hcube token renew"),
             ("hcube txn", "hcube transaction"),
             ("hcube balance", "hcube cluster rebalance"),
             ("hcube install", "kubectl apply"),

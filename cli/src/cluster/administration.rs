@@ -57,7 +57,12 @@ impl Administration {
                 None => error,
             })?;
             check_same_cluster(&endpoints, &fleet.endpoints())?;
-            (fleet.admins(None)?, fleet.connection())
+            // The token of the default hypercube was not given, and --dir may select another one.
+            let own = local::default_dir().map(|dir| dir.join("token"));
+            match connection.token_file.as_ref().filter(|file| Some(*file) != own.as_ref()) {
+                Some(file) => (fleet.admins(None)?.with_token(&read_token(file)?)?, fleet.connection()),
+                None => (fleet.admins(None)?, fleet.connection()),
+            }
         } else {
             let file = connection.token_file.as_deref().context(
                 "--admin needs the administration token of the hypercube: use --token-file (HCUBE_TOKEN_FILE)",
@@ -81,6 +86,9 @@ impl Administration {
     async fn on_kubernetes(forward: &PortForward, token_file: Option<&Path>) -> anyhow::Result<Self> {
         let token = match token_file {
             Some(file) => read_token(file)?,
+            None if forward.has_chosen_account => anyhow::bail!(
+                "this command needs the administration token, which a ServiceAccount does not have; remove --service-account"
+            ),
             None => forward.token().await?,
         };
         let admins = AdminPool::new(&forward.admin_ports(), &token)?;
@@ -97,6 +105,13 @@ impl Administration {
 
     pub fn admins(&self) -> &AdminPool {
         &self.admins
+    }
+
+    /// Says that a rule has no effect yet, if the hypercube has no TLS.
+    pub fn report_open(&self, output: &Output) {
+        if !self.admins.has_tls() {
+            output.info("this hypercube has no TLS, so any client may do everything; rights and rates apply with `hcube local up --tls`");
+        }
     }
 
     pub fn cluster(&self) -> ClusterId {

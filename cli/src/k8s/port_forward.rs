@@ -44,6 +44,8 @@ pub struct PortForward {
     ca: RenewableCa,
     /// The token for clients, or why there is none. Administration does not need it.
     token: Result<RenewableToken, String>,
+    /// Whether `--service-account` was given.
+    pub has_chosen_account: bool,
     /// Serves the proxy, and renews token and certificate authorities.
     _tasks: JoinSet<()>,
 }
@@ -81,7 +83,7 @@ impl PortForward {
             tasks.spawn(tokens.renew(token.clone(), RENEWAL_INTERVAL));
         }
         let token = token.map_err(|error| format!("{error:#}"));
-        Ok(Self { dialer, proxy, ca, token, _tasks: tasks })
+        Ok(Self { dialer, proxy, ca, token, has_chosen_account: false, _tasks: tasks })
     }
 
     /// Connects clients through the proxy, with the token of the ServiceAccount.

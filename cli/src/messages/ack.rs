@@ -24,7 +24,8 @@ struct PrintedLease<'m> {
 }
 
 /// Runs `hcube ack`.
-pub async fn run(args: AckArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+pub async fn run(mut args: AckArgs, client: &Client, output: &Output) -> anyhow::Result<()> {
+    args.group.apply_owner(client).await?;
     let (topic, group) = (&args.group.topic, &args.group.group);
     let response = client.acknowledge(topic, group, &args.to_request()).await?;
     if output.is_json() {

@@ -23,7 +23,7 @@ pub async fn run(args: PublishArgs, connection: &Connection, output: &Output) ->
     let client = connection.builder()?.retry_timeout(args.timeout.min(RETRY_TIMEOUT)).build()?;
     let mut input = Input::open(&args, Box::new(|notice: &str| print_info(notice)))?;
     let mut builder = client.producer(&args.topic).delivery_timeout(args.timeout);
-    if let Some(name) = &args.producer {
+    if let Some(name) = &args.publisher {
         builder = builder.name(name);
     }
     report_input(&args, &input, output);

@@ -48,6 +48,8 @@ struct Program {
     words: Vec<OsString>,
     /// Whether several of them write to the same file or pipe at the same time.
     shares_stdout: bool,
+    /// How long it may run for a message.
+    timeout: Option<Duration>,
 }
 
 /// Whether the command should end.
@@ -80,8 +82,9 @@ struct WorkSummary {
 /// Runs the command. Each concurrent program has a consumer of its own. So a group that is ordered by partition never has
 /// two programs for the same partition.
 pub async fn run(args: WorkArgs, connection: &Connection, output: &Output) -> anyhow::Result<()> {
-    let WorkArgs { topic, group, parallel, stop_when_empty, program } = args;
-    let program = Program { words: program, shares_stdout: parallel > 1 && !io::stdout().is_terminal() };
+    let WorkArgs { topic, group, parallel, stop_when_empty, timeout, program } = args;
+    let program =
+        Program { words: program, shares_stdout: parallel > 1 && !io::stdout().is_terminal(), timeout };
     let client = long_running_client(connection, [&topic]).await?;
     let shutdown = watch::Sender::new(Shutdown::No);
     let mut workers = Vec::new();
@@ -274,6 +277,8 @@ async fn process(
         }
     };
     let process_group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    // An error means that all its processes have ended.
+    let kill = || _ = process_group.map(|group| kill_process_group(group, Signal::KILL));
     let stdin = child.stdin.take();
     let copy = child.stdout.take().map(|stdout| tokio::spawn(copy_lines(stdout)));
     let stderr = StderrCopy::start(child.stderr.take().expect("stderr is piped"));
@@ -285,25 +290,28 @@ async fn process(
         std::future::pending::<()>().await;
     };
     let end = async {
+        let limit = program.timeout.unwrap_or(Duration::MAX);
+        let is_late = timeout(limit, child.wait()).await.is_err();
+        if is_late {
+            kill();
+        }
         let status = child.wait().await?;
         if let Some(copy) = copy {
             let _still_open = timeout(OUTPUT_TIMEOUT, copy).await;
         }
         let line = stderr.last_line(if status.success() { STDERR_TIMEOUT } else { OUTPUT_TIMEOUT }).await;
+        let cause = if is_late { format!("timed out after {limit:?}") } else { status.to_string() };
         Ok(match line {
             _ if status.success() => WorkOutcome::Done,
-            Some(line) => WorkOutcome::Failed(format!("{status}: {line}")),
-            None => WorkOutcome::Failed(status.to_string()),
+            Some(line) => WorkOutcome::Failed(format!("{cause}: {line}")),
+            None => WorkOutcome::Failed(cause),
         })
     };
     tokio::select! {
         ended = end => ended,
         () = write => unreachable!("the future never completes"),
         _ = shutdown.wait_for(|shutdown| *shutdown == Shutdown::Kill) => {
-            if let Some(process_group) = process_group {
-                // An error means that all its processes have ended.
-                let _ = kill_process_group(process_group, Signal::KILL);
-            }
+            kill();
             Ok(WorkOutcome::Killed)
         }
     }

@@ -9,8 +9,9 @@ use hcube_core::topic::alias_of;
 
 use super::owners::OwnNames;
 use super::topic::age_text;
+use crate::args::checked::Checked;
 pub use crate::rough_time::about;
-use crate::topics::group::args::{GroupCommand, GroupName, LagArgs, SoughtGroup};
+use crate::topics::group::args::{DeadSelection, GroupCommand, GroupName, LagArgs, SoughtGroup};
 
 pub mod args;
 mod copy;
@@ -27,19 +28,31 @@ const VALUE_CHARS: usize = 40;
 async fn apply_owner(command: &mut GroupCommand, client: &Client) -> anyhow::Result<()> {
     use GroupCommand as C;
     match command {
-        C::Show { group, .. } | C::Reset { group, .. } | C::Delete { group, .. } | C::Dead { group } => {
+        C::Show { group, .. }
+        | C::Reset { group, .. }
+        | C::Delete { group, .. }
+        | C::Dead { group }
+        | C::Alter { group, .. }
+        | C::Retry(Checked(DeadSelection { group, .. }))
+        | C::Discard(Checked(DeadSelection { group, .. })) => {
             if let Some(owner) = &group.owner {
                 group.group = OwnNames::read(client).await?.of_owner(owner, &group.group)?;
             }
         }
-        C::Create { group, .. } | C::Retry { group, .. } | C::Discard { group, .. } => {
-            if let Some(owner) = &group.owner {
-                group.group = OwnNames::read(client).await?.of_owner(owner, group.group.as_str())?.parse()?;
-            }
-        }
+        C::Create { group, .. } => group.apply_owner(client).await?,
         C::List { .. } | C::Lag(_) | C::Copy { .. } => {}
     }
     Ok(())
+}
+
+impl GroupName {
+    /// See [`apply_owner`].
+    pub async fn apply_owner(&mut self, client: &Client) -> anyhow::Result<()> {
+        if let Some(owner) = &self.owner {
+            self.group = OwnNames::read(client).await?.of_owner(owner, self.group.as_str())?.parse()?;
+        }
+        Ok(())
+    }
 }
 
 /// Runs the command.
@@ -61,17 +74,27 @@ pub async fn run(mut command: GroupCommand, client: &Client, output: &Output) ->
             let topic = search::topic_of(client, topic, &group).await?;
             AnyGroup::new(client, &topic, &group, kafka).show(output).await
         }
-        GroupCommand::Create { group: GroupName { topic, group, .. }, settings } => {
-            let from = match &settings.from {
-                Some(from) => Some(from.to_start(client, &topic, None).await?),
-                None => None,
+        GroupCommand::Create { group: GroupName { topic, group, .. }, settings, from } => {
+            let mut patch = settings.into_patch();
+            if let Some(from) = &from {
+                patch.from = Some(from.to_start(client, &topic, None).await?);
+            }
+            let created = client.declare_group(&topic, &group, &patch).await?;
+            let outcome = match (created.is_new, from) {
+                (true, _) => "created",
+                (false, None) => "exists already",
+                (false, Some(_)) => {
+                    "exists already, and stays at its position; to move it, use `hcube group reset`"
+                }
             };
-            let created = client.put_group(&topic, &group, &settings.to_request(from)).await?;
-            output.info(format_args!(
-                "{group} {}",
-                if created.is_new { "created" } else { "exists already, and has these settings now" }
-            ));
+            output.info(format_args!("{group} {outcome}"));
             show(&created.group, output)
+        }
+        GroupCommand::Alter { group: SoughtGroup { topic, group, .. }, settings } => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
+            let group = alias_of(&group);
+            let altered = client.alter_group(&topic, &group, &settings.into_patch()).await;
+            show(&own_only(client, (&topic, &group), altered).await?, output)
         }
         GroupCommand::Reset { group: SoughtGroup { topic, group, .. }, kafka, to, partition } => {
             let topic = search::topic_to_change(client, topic, &group, output).await?;
@@ -95,12 +118,19 @@ pub async fn run(mut command: GroupCommand, client: &Client, output: &Output) ->
             }
             output.document(&dead, list_dead)
         }
-        GroupCommand::Retry { group: GroupName { topic, group, .. }, selection } => {
-            let retried = client.retry_dead(&topic, &group, &selection.to_request()).await;
+        GroupCommand::Retry(Checked(DeadSelection { group: SoughtGroup { topic, group, .. }, selected })) => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
+            let group = alias_of(&group);
+            let retried = client.retry_dead(&topic, &group, &selected).await;
             show(&own_only(client, (&topic, &group), retried).await?, output)
         }
-        GroupCommand::Discard { group: GroupName { topic, group, .. }, selection } => {
-            let discarded = client.discard_dead(&topic, &group, &selection.to_request()).await;
+        GroupCommand::Discard(Checked(DeadSelection {
+            group: SoughtGroup { topic, group, .. },
+            selected,
+        })) => {
+            let topic = search::topic_to_change(client, topic, &group, output).await?;
+            let group = alias_of(&group);
+            let discarded = client.discard_dead(&topic, &group, &selected).await;
             show(&own_only(client, (&topic, &group), discarded).await?, output)
         }
     }

@@ -1,6 +1,7 @@
 //! `hcube topic`.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use hcube_api::Code;
 use hcube_api::messages::Start;
@@ -123,10 +124,11 @@ async fn create(client: &Client, args: CreateTopicArgs, output: &Output) -> anyh
         age_ms: retention_age.and_then(Bound::to_option),
         bytes: retention_bytes.and_then(Bound::to_option),
     };
+    let config = with_policy(config, compact.then_some(retention), retention != RetentionPolicy::default())?;
     let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
     let mut new = NewTopic::from(settings.clone());
     new.max_message_bytes = max_message_bytes;
-    new.settings = compact.then(|| compact_policy(retention)).into_iter().chain(config).collect();
+    new.settings = config;
     new.partitioner = partitioner;
     let created = match client.create_topic_with(&topic, &new).await {
         Err(error) if error.code() == Some(Code::TopicExists) => {
@@ -182,9 +184,15 @@ async fn alter(
     let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
     patch.max_message_bytes = max_message_bytes.map(Some);
     patch.partitioner = partitioner;
-    if compact {
-        let (name, policy) = compact_policy(retention.apply(client.describe_topic(&topic).await?.retention));
-        patch.settings.insert(name, Some(policy));
+    let compacted =
+        if compact { Some(retention.apply(client.describe_topic(&topic).await?.retention)) } else { None };
+    let config = with_policy(
+        config,
+        compacted,
+        retention.apply(RetentionPolicy::default()) != RetentionPolicy::default(),
+    )?;
+    if let Some(name) = delete_config.iter().find(|name| config.contains_key(*name)) {
+        anyhow::bail!("{name} cannot be set and deleted at once; remove one of the options");
     }
     patch.settings.extend(delete_config.into_iter().map(|name| (name, None)));
     patch.settings.extend(config.into_iter().map(|(name, value)| (name, Some(value))));
@@ -285,12 +293,33 @@ fn others_text(details: &TopicDetails) -> String {
     size.into_iter().chain(partitioner).chain(settings).chain(compaction).collect()
 }
 
-/// The setting that compacts a topic, and keeps its retention in effect.
-fn compact_policy(retention: RetentionPolicy) -> (String, String) {
-    (
-        CLEANUP_POLICY.to_owned(),
-        if retention == RetentionPolicy::default() { "compact" } else { "compact,delete" }.to_owned(),
-    )
+/// The settings of `--config`, with the policy of `--compact` that keeps this retention in effect. `sets_limit` is whether an option
+/// sets a retention.
+fn with_policy(
+    config: Vec<(String, String)>,
+    compacted: Option<RetentionPolicy>,
+    sets_limit: bool,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut config = BTreeMap::from_iter(config);
+    if let Some(policy) = config.get(CLEANUP_POLICY) {
+        anyhow::ensure!(
+            compacted.is_none() || policy.contains("compact"),
+            "--compact contradicts {CLEANUP_POLICY}={policy}; remove one of them"
+        );
+        anyhow::ensure!(
+            !sets_limit || policy.contains("delete"),
+            "a retention has no effect with {CLEANUP_POLICY}={policy}; use compact,delete"
+        );
+    } else if let Some(retention) = compacted {
+        let is_limit =
+            |name| config.get(name).is_some_and(|value: &String| value.trim().parse::<u64>().is_ok());
+        let deletes = retention != RetentionPolicy::default()
+            || is_limit("retention.ms")
+            || is_limit("retention.bytes");
+        config
+            .insert(CLEANUP_POLICY.to_owned(), if deletes { "compact,delete" } else { "compact" }.to_owned());
+    }
+    Ok(config)
 }
 
 fn settings_text(partitions: usize, retention: RetentionPolicy) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_core::access::{AdmittedNamespaces, Grant, GrantName, Quotas};
+use hcube_core::access::{AdmittedNamespaces, Grant, GrantName, Quotas, TopicRights};
 use hcube_core::topic::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ use crate::query::{pairs, unknown_parameter};
 
 /// The types of resources in a [`RightQuery`].
 pub const RESOURCES: [&str; 4] = ["topic", "group", "transactional-id", "cluster"];
+
+/// The schema of [`TopicRights`].
+type RightsSchema = BTreeMap<String, Vec<String>>;
 
 /// Query of `GET /v1/access`, for any kind of resource and identity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -109,14 +112,35 @@ pub struct TokenDefinition {
     /// Whether it also has the right to observe its topics. Needs feature level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub observe: bool,
+    /// Rights on other topics, such as `{"subscribe": ["orders"]}`. Needs feature level 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "RightsSchema")]
+    pub further_rights: TopicRights,
 }
 
 impl TokenDefinition {
     /// A token with or without the right to observe.
     #[must_use]
     pub fn new(token: PutToken, observe: bool) -> Self {
-        Self { sha256: token.sha256, rights: token.rights, observe }
+        Self { sha256: token.sha256, rights: token.rights, observe, further_rights: TopicRights::new() }
     }
+}
+
+/// Body of `PATCH /v1/access/tokens/{token}`. Each field has topics by right, such as `{"subscribe": ["orders", "shop.*"]}`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TokenPatch {
+    /// Replaces all rights.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<RightsSchema>")]
+    pub rights: Option<TopicRights>,
+    /// Removes these topics from a right. `*` removes the right.
+    #[schemars(with = "RightsSchema")]
+    pub remove: TopicRights,
+    /// Then adds these topics.
+    #[schemars(with = "RightsSchema")]
+    pub add: TopicRights,
 }
 
 /// Body of `POST /v1/access/tokens/{token}/renew`.
@@ -170,6 +194,10 @@ pub struct AccessDetails {
     /// Users that may do nothing, as `User:NAME`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_users: Vec<String>,
+    /// The topics of each right, for the tokens in which they differ. `tokens` has only a part of their rights.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, RightsSchema>")]
+    pub token_rights: BTreeMap<Name, TopicRights>,
 }
 
 impl From<AccessRules> for AccessDetails {
@@ -180,6 +208,7 @@ impl From<AccessRules> for AccessDetails {
             observing_tokens: BTreeSet::new(),
             secrets: Vec::new(),
             blocked_users: Vec::new(),
+            token_rights: BTreeMap::new(),
         }
     }
 }
@@ -219,6 +248,10 @@ pub struct AccessStatus {
     /// `login` or `anonymous` if this peer has a listener without TLS for Kafka clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plaintext_listener: Option<String>,
+    /// The topics of each right, for all static tokens or else for the sender's own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, RightsSchema>")]
+    pub token_rights: BTreeMap<Name, TopicRights>,
 }
 
 /// Response to `GET /v1/access/users`.

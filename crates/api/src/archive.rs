@@ -31,6 +31,16 @@ pub struct StoreAddress {
     pub identity: Option<CloudIdentity>,
 }
 
+/// A [`StoreAddress`] in a request. With a mistyped field, peers would use another store.
+#[derive(Deserialize)]
+#[serde(remote = "StoreAddress", deny_unknown_fields)]
+struct RequestedAddress {
+    url: String,
+    endpoint: Option<String>,
+    region: Option<String>,
+    identity: Option<CloudIdentity>,
+}
+
 impl StoreAddress {
     /// An address with only a URL.
     #[must_use]
@@ -141,8 +151,9 @@ pub struct PutArchive {
     #[schemars(with = "UuidSchema")]
     pub cluster_id: ClusterId,
     /// It must be empty, or have the archive of this hypercube.
+    #[serde(deserialize_with = "RequestedAddress::deserialize")]
     pub store: StoreAddress,
-    /// Defaults to 30 seconds and 7 days.
+    /// A missing value stays as it is. A new archive has 30 seconds and 7 days.
     #[serde(default)]
     pub schedule: ScheduleChange,
 }
@@ -256,6 +267,7 @@ pub struct RequestedCheckpoint {
 #[non_exhaustive]
 pub struct RestoreSelection {
     /// The archive.
+    #[serde(deserialize_with = "RequestedAddress::deserialize")]
     pub store: StoreAddress,
     /// The new hypercube takes the archive over, with this schedule. Without it, the archive is only read.
     pub take_over: Option<ScheduleChange>,

@@ -16,7 +16,7 @@ use crate::messages::{Message, MessageBody, PullQuery, Start};
 /// Prefix of every lease.
 const PREFIX: &str = "l";
 
-/// Body of `PUT /v1/topics/{topic}/groups/{group}`. An empty body means `{}`.
+/// A [`GroupPatch`] with all settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PutGroup {
@@ -56,6 +56,49 @@ impl PutGroup {
     pub fn settings(&self) -> Result<GroupSettings, Problem> {
         let Self { order, lease_ms, attempts, ref backoff_ms, .. } = *self;
         let settings = GroupSettings { order, lease_ms, attempts, backoff_ms: backoff_ms.clone() };
+        settings.check().map_err(|error| Problem::invalid(error.to_string()))?;
+        Ok(settings)
+    }
+}
+
+/// Body of `PUT` and `PATCH /v1/topics/{topic}/groups/{group}`. A setting that is left out keeps its value, or has its default in a
+/// new group.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "PutGroup")]
+#[non_exhaustive]
+pub struct GroupPatch {
+    /// `partition` (the default): the messages of a partition are delivered in order, and a message only after all before it are
+    /// finished. `none`: a work queue, whose messages are processed concurrently. It cannot be changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<GroupOrder>,
+    /// How long a consumer has for a message before another one receives it, in milliseconds: 1000 to 3600000, by default 30000. Each
+    /// acknowledgement or renewal starts the time again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u32>,
+    /// Number of deliveries after which a message that still fails is dead: 2 to 1000, by default 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<u16>,
+    /// Delays before a failed message is delivered again, in milliseconds: by default 1000 and 10000. The last one repeats.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backoff_ms: Option<Vec<u32>>,
+    /// Only for `PUT`: where a new group starts: earliest (the default), latest, a time, or a cursor. No effect on an existing group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<Start>,
+}
+
+impl GroupPatch {
+    /// Returns the settings after the change.
+    ///
+    /// # Errors
+    /// `invalid-argument`.
+    pub fn apply(&self, before: &GroupSettings) -> Result<GroupSettings, Problem> {
+        let settings = GroupSettings {
+            order: self.order.unwrap_or(before.order),
+            lease_ms: self.lease_ms.unwrap_or(before.lease_ms),
+            attempts: self.attempts.unwrap_or(before.attempts),
+            backoff_ms: self.backoff_ms.as_ref().unwrap_or(&before.backoff_ms).clone(),
+        };
         settings.check().map_err(|error| Problem::invalid(error.to_string()))?;
         Ok(settings)
     }

@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod accounts;
+pub mod acls;
 pub mod admin;
 pub mod archive;
 pub mod cluster;
@@ -30,6 +31,7 @@ pub mod peer;
 pub mod percent;
 pub mod publishers;
 mod query;
+pub mod quotas;
 pub mod stream;
 pub mod syntax;
 pub mod topics;

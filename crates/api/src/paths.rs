@@ -115,6 +115,12 @@ pub const RETIRE_SECRETS: &str = "/v1/access/tokens/{token}/retire";
 pub const PASSWORD: &str = "/v1/access/password";
 /// Both ports: Kafka's users and their ACLs.
 pub const USERS: &str = "/v1/access/users";
+/// Administration port: adds ACLs.
+pub const ACLS: &str = "/v1/access/acls";
+/// Administration port: removes ACLs.
+pub const DELETE_ACLS: &str = "/v1/access/acls/delete";
+/// Administration port: changes single quotas.
+pub const QUOTAS: &str = "/v1/access/quotas";
 /// The sender of the request, and when tokens expire.
 pub const ACCESS_STATUS: &str = "/v1/access/status";
 /// Administration port: blocks an identity.

@@ -22,6 +22,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_millis(3500);
 pub struct AdminPool {
     ports: Vec<(String, Admin)>,
     timeout: Duration,
+    connection: Connection,
 }
 
 impl AdminPool {
@@ -32,14 +33,25 @@ impl AdminPool {
             Ok((endpoint.clone(), Admin::from_builder(builder, token)?))
         };
         let timeout = TIMEOUT + ports.proxy_delay();
+        let connection = ports.clone();
         let ports = ports.endpoints.iter().map(client).collect::<anyhow::Result<Vec<_>>>()?;
         anyhow::ensure!(!ports.is_empty(), "no peer is running; start the hypercube with `hcube local up`");
-        Ok(Self { ports, timeout })
+        Ok(Self { ports, timeout, connection })
+    }
+
+    /// The same ports with another token.
+    pub fn with_token(&self, token: &str) -> anyhow::Result<Self> {
+        Self::new(&self.connection, token)
+    }
+
+    /// Whether the peers use TLS. Only then do they authenticate their clients.
+    pub fn has_tls(&self) -> bool {
+        self.connection.scheme() == "https"
     }
 
     /// The same ports, for requests that take this much longer.
     pub fn waiting(&self, longer: Duration) -> Self {
-        Self { ports: self.ports.clone(), timeout: self.timeout + longer }
+        Self { timeout: self.timeout + longer, ..self.clone() }
     }
 
     /// Sends a request to one port after the other, until one succeeds or fails permanently. Ports of another

@@ -136,10 +136,18 @@ pub async fn takeover(admins: &AdminPool, output: &Output) -> anyhow::Result<()>
 pub async fn enable(
     admins: &AdminPool,
     cluster: ClusterId,
-    store: StoreAddress,
+    mut store: StoreAddress,
     interval_ms: Option<u64>,
     window_ms: Option<u64>,
 ) -> anyhow::Result<ArchiveOverview> {
+    let current = admins.call(async |admin| admin.archive().await).await?.store;
+    if let Some(current) =
+        current.filter(|current| current.url.trim_end_matches('/') == store.url.trim_end_matches('/'))
+    {
+        store.endpoint = store.endpoint.or(current.endpoint);
+        store.region = store.region.or(current.region);
+        store.identity = store.identity.or(current.identity);
+    }
     let request = PutArchive::new(cluster, store, ScheduleChange::new(interval_ms, window_ms));
     admins
         .waiting(STORE_TIMEOUT)

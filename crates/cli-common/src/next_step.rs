@@ -42,7 +42,7 @@ pub fn next_step(code: Code) -> &'static str {
             "list all groups with `hcube group list`, or create one with `hcube group create`"
         }
         Code::GroupExists => {
-            "see its settings with `hcube group show TOPIC GROUP`; delete it first, or use another name"
+            "see its settings with `hcube group show TOPIC GROUP`; `hcube group alter` changes all but the order"
         }
         Code::GroupFull => "retry or discard dead messages with `hcube group retry` or `hcube group discard`",
         Code::NoLeader | Code::NotReady => "find the peers that are down with `hcube doctor`",

@@ -4,8 +4,10 @@ mod archive;
 
 use hcube_api::access::{AccessPolicy, AccessRules, BlockIdentity, PutToken};
 use hcube_api::accounts::{
-    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, UserList,
+    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, TokenPatch,
+    UserList,
 };
+use hcube_api::acls::AclList;
 use hcube_api::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, DiscardDirectory, MemberStatus, Members, PatchCluster,
     PeerIdentity, PodDiagnosis, ReadReplicas, Recovered, Removed, ScrubStatus, SetReadReplicas, SkipLost,
@@ -14,6 +16,7 @@ use hcube_api::admin::{
 use hcube_api::cluster::Rebalance;
 use hcube_api::load::{Balancing, SetBalancing};
 use hcube_api::paths;
+use hcube_api::quotas::QuotasPatch;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId};
 use hcube_core::topic::Name;
 use reqwest::{Method, StatusCode, Url};
@@ -271,6 +274,38 @@ impl Admin {
     /// Those of [`Self::define_policy`].
     pub async fn define_token(&self, name: &Name, token: &TokenDefinition) -> Result<AccessDetails, Error> {
         self.client.execute(&ApiRequest::new(Method::PUT, paths::token(name)).json(token)).await?.json()
+    }
+
+    /// Changes the rights of a static token. Its secrets stay.
+    ///
+    /// # Errors
+    /// `not-found` without such a token; `invalid-argument`, also below feature level 5; see [`Error`].
+    pub async fn alter_token(&self, name: &Name, patch: &TokenPatch) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::PATCH, paths::token(name)).json(patch)).await?.json()
+    }
+
+    /// Changes single quotas.
+    ///
+    /// # Errors
+    /// `invalid-argument` for a limit without an effect, on Kubernetes, and below feature level 5; see [`Error`].
+    pub async fn alter_quotas(&self, patch: &QuotasPatch) -> Result<AccessDetails, Error> {
+        self.client.execute(&ApiRequest::new(Method::PATCH, paths::QUOTAS).json(patch)).await?.json()
+    }
+
+    /// Adds ACLs, and returns all of them. One that exists stays as it is.
+    ///
+    /// # Errors
+    /// `invalid-argument` for an ACL without an effect; `limit-reached`; see [`Error`].
+    pub async fn create_acls(&self, acls: &AclList) -> Result<UserList, Error> {
+        self.client.execute(&ApiRequest::new(Method::POST, paths::ACLS).json(acls)).await?.json()
+    }
+
+    /// Removes those of these ACLs that exist, and returns all others.
+    ///
+    /// # Errors
+    /// `invalid-argument`; see [`Error`].
+    pub async fn delete_acls(&self, acls: &AclList) -> Result<UserList, Error> {
+        self.client.execute(&ApiRequest::new(Method::POST, paths::DELETE_ACLS).json(acls)).await?.json()
     }
 
     /// Gives a static token a new secret. The previous ones work until they expire or are retired.

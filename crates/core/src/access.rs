@@ -16,6 +16,7 @@ mod grant;
 mod identity;
 mod principal;
 mod quota;
+mod rights;
 mod scope;
 #[cfg(test)]
 mod tests;
@@ -37,7 +38,8 @@ pub use decision::{AccessRefusal, Permit, PermitReason};
 pub use grant::{AdmittedNamespaces, Grant, GrantName, PatternError, StaticToken, TopicPattern, Verb};
 pub use identity::{Grantee, Identity, InvalidIdentity, check_namespace};
 pub use principal::{InvalidUser, Principal, UserName};
-pub use quota::{OwnedTopics, Quota, QuotaReached, Quotas};
+pub use quota::{OwnedTopics, Quota, QuotaChange, QuotaReached, Quotas};
+pub use rights::{RightsChange, TopicRights, rights_for, split_rights};
 pub use scope::{ScopedNames, join_scope, owner_of_scope, scope_of_owner, split_scope};
 
 /// Clients outside of the hypercube's namespace register names with a scope, which is their namespace or identity:

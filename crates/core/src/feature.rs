@@ -84,6 +84,9 @@ pub const LOSSES: u32 = 5;
 /// An upload replaces single objects of the archive, instead of their whole slot.
 pub const ARCHIVE_REPAIR: u32 = 5;
 
+/// A static token has other topics for each right. Commands change the rights of a token, and single quotas.
+pub const ACCESS_EDITS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -68,18 +68,15 @@ pub struct PublishArgs {
     /// Publish to this partition instead of selecting it by key
     #[arg(short, long, value_name = "P")]
     pub partition: Option<u16>,
-    /// Register and publish as this publisher, which fences the previous publisher of that name; with --atomic, use
-    /// --publisher instead
-    #[arg(long, value_name = "NAME")]
-    pub producer: Option<Name>,
-    /// Commit all messages together or none, up to 8 MiB; a line of NDJSON may name another topic in its field `topic`
-    #[arg(long, conflicts_with = "producer")]
-    pub atomic: bool,
-    /// With --atomic and --sequence: a name under which the command is safe to repeat [default: a random one]
-    #[arg(long, value_name = "NAME", requires_all = ["atomic", "sequence"], conflicts_with = "producer")]
+    /// Register and publish under this name, which fences the previous publisher of that name. With --atomic and --sequence, the
+    /// command is safe to repeat [default: a random name]
+    #[arg(long, visible_alias = "producer", value_name = "NAME")]
     pub publisher: Option<Name>,
+    /// Commit all messages together or none, up to 8 MiB; a line of NDJSON may name another topic in its field `topic`
+    #[arg(long)]
+    pub atomic: bool,
     /// A number that rises with each atomic publish of the publisher; with the same or a lower one, nothing is stored
-    #[arg(long, value_name = "N", requires = "publisher", conflicts_with = "producer")]
+    #[arg(long, value_name = "N", requires_all = ["publisher", "atomic"])]
     pub sequence: Option<u64>,
     /// Maximum time to retry a message until it is acknowledged, such as 30s or 2m
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]

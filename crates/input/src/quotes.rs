@@ -11,7 +11,7 @@ enum FieldPlace {
     Behind,
 }
 
-/// Sees each byte of a table before the parser does. All line ends are `\n`.
+/// Sees each byte of a table before the parser does. All line ends outside of quotes are `\n`.
 pub struct QuoteTracker {
     separator: u8,
     has_quotes: bool,

@@ -44,7 +44,7 @@ enum Records {
         splits_arrays: bool,
         are_messages: Option<bool>,
     },
-    Table(TableReader),
+    Table(Box<TableReader>),
     /// The size is known for a file.
     Whole {
         source: Option<Peek>,
@@ -69,7 +69,7 @@ impl MessageReader {
             Layout::Lines | Layout::FilledLines | Layout::Messages => Records::Lines(source),
             Layout::Documents => json(source, false),
             Layout::Elements => json(source, true),
-            Layout::Table => Records::Table(TableReader::new(source, file_bytes.is_some(), table)?),
+            Layout::Table => Records::Table(Box::new(TableReader::new(source, file_bytes.is_some(), table)?)),
             Layout::Whole => Records::Whole { source: Some(source), bytes: file_bytes },
         };
         let notices =

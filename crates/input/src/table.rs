@@ -40,6 +40,8 @@ pub struct TableReader {
     header: Option<u64>,
     padding: Padding,
     names: Vec<String>,
+    /// Number of the first columns that have no name in the file, such as the index of pandas and R.
+    unnamed: usize,
     /// Lines before those that `reader` counts.
     skipped: u64,
     record: ByteRecord,
@@ -86,6 +88,7 @@ impl TableReader {
             header: None,
             padding,
             names: columns.clone(),
+            unnamed: 0,
             skipped,
             record,
             may_join_rows: separator == b'\t',
@@ -96,6 +99,10 @@ impl TableReader {
             table.header = Some(line);
             let names = table.record.iter().map(|name| anyhow::Ok(text(name, line)?.trim().to_owned()));
             table.names = names.collect::<anyhow::Result<_>>()?;
+            for name in table.names.iter_mut().take_while(|name| name.is_empty()) {
+                table.unnamed += 1;
+                *name = format!("column{}", table.unnamed);
+            }
         }
         let mut known = BTreeSet::new();
         if let Some(name) = table.names.iter().find(|name| !name.is_empty() && !known.insert(*name)) {
@@ -110,7 +117,12 @@ impl TableReader {
         let spaces =
             if self.padding == Padding::default() { "" } else { "; spaces around fields are removed" };
         let line = self.header?;
-        Some(format!("line {line} names the columns {}{spaces}; {NO_NAMES}", names(self.names.iter())))
+        let (unnamed, named) = self.names.split_at(self.unnamed);
+        let given = match unnamed {
+            [] => String::new(),
+            _ => format!("; text before them gets the name {}", names(unnamed.iter())),
+        };
+        Some(format!("line {line} names the columns {}{given}{spaces}; {NO_NAMES}", names(named.iter())))
     }
 
     /// Many programs write no quotes between tabs. Two quotes in their text can look like one field that contains rows.
@@ -144,6 +156,10 @@ impl TableReader {
         for (at, (name, field)) in self.names.iter().zip(&self.record).enumerate() {
             let field = text(field, line)?;
             let field = if self.padding.after { field.trim_end_matches(' ') } else { field };
+            if at < self.unnamed && field.is_empty() {
+                // Some programs begin each line with a separator.
+                continue;
+            }
             if !name.is_empty() {
                 fields.push((name.as_str(), field));
             } else if !field.is_empty() {
@@ -296,7 +312,7 @@ impl Padding {
     }
 }
 
-/// Converts all line ends to `\n`, and limits the length of a row, because a missing quote would make it endless.
+/// Converts line ends outside of quotes to `\n`, and limits the length of a row, because a missing quote would make it endless.
 struct UniformLines {
     source: Peek,
     /// Maximum number of bytes before the end of the row.
@@ -320,12 +336,13 @@ impl Read for UniformLines {
             let mut kept = 0;
             for at in 0..read {
                 let byte = buffer[at];
-                let uniform = if byte == b'\r' { b'\n' } else { byte };
+                let is_cr = byte == b'\r' && !self.quotes.is_open();
+                let uniform = if is_cr { b'\n' } else { byte };
                 if (byte != b'\n' || !self.follows_cr) && self.quotes.keeps(uniform) {
                     buffer[kept] = uniform;
                     kept += 1;
                 }
-                self.follows_cr = byte == b'\r';
+                self.follows_cr = is_cr;
             }
             // Zero bytes would mean the end.
             if kept > 0 || read == 0 {
@@ -394,6 +411,30 @@ mod tests {
         for empty in ["", "\n", "a,b\n"] {
             assert!(read(empty).unwrap().is_empty());
         }
+    }
+
+    #[test]
+    fn line_ends_within_quotes_stay_as_they_are() {
+        let rows = read("k,text\r\n1,\"a\r\nb\rc\nd\r\"\r\n2,e\r\n").unwrap();
+        assert_eq!(
+            rows,
+            [(2, r#"{"k":"1","text":"a\r\nb\rc\nd\r"}"#.into()), (5, r#"{"k":"2","text":"e"}"#.into())]
+        );
+    }
+
+    #[test]
+    fn first_columns_without_a_name_get_one() {
+        for (text, expected) in [
+            (",item\n0,pen\n", r#"{"column1":"0","item":"pen"}"#),
+            ("\"\",\"item\"\n\"1\",\"pen\"\n", r#"{"column1":"1","item":"pen"}"#),
+            (",,item\na,7,pen\n", r#"{"column1":"a","column2":"7","item":"pen"}"#),
+            ("|item|\n|pen|\n", r#"{"item":"pen"}"#),
+        ] {
+            assert_eq!(read(text).unwrap(), [(2, expected.to_owned())], "{text:?}");
+        }
+        let table =
+            TableReader::new(Peek::new(source(b",item\n0,pen\n", false)), true, &TableOptions::default());
+        assert!(table.unwrap().notice().unwrap().contains("column1"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod bootstrap;
 mod join;
 mod members;
 mod pod;
+mod quotas;
 mod recovery;
 mod scrub;
 
@@ -23,7 +24,7 @@ use super::context::{ConnectionContext, MatchedEndpoint, bearer};
 use super::error::ServeError;
 use super::record::{ChangedName, RequestRecord};
 use super::response;
-use crate::config::Config;
+use crate::service::Service;
 use crate::service::access::admission::not_administrator;
 use crate::service::access::caller::Caller;
 use members::AdminService;
@@ -45,7 +46,7 @@ pub(super) async fn serve(
     let operation = endpoint.as_ref().ok().map(|endpoint| endpoint.operation);
     let mut record = RequestRecord::new(operation, &request, connection.client.remote);
     let mut caller = None;
-    let response = match respond(app, connection, endpoint, request, &mut caller).await {
+    let response = match respond(app, connection, endpoint, request, &record, &mut caller).await {
         Ok(response) => response,
         Err(ServeError::Problem(problem)) => {
             record.detail = problem.detail.to_string();
@@ -66,6 +67,7 @@ async fn respond(
     connection: &ConnectionContext,
     endpoint: Result<MatchedEndpoint, Problem>,
     request: Request<RequestBody>,
+    record: &RequestRecord,
     caller: &mut Option<Arc<Caller>>,
 ) -> Result<Response, ServeError> {
     connection.check_encrypted()?;
@@ -83,7 +85,10 @@ async fn respond(
     let body = async || {
         let content_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         media::expect_json(content_type)?;
-        body::read(body, &parts, BODY_BYTES_MAX, Code::BatchTooLarge, client.request_memory()).await
+        let body =
+            body::read(body, &parts, BODY_BYTES_MAX, Code::BatchTooLarge, client.request_memory()).await?;
+        record.keep_body(&body.bytes);
+        Ok::<_, ServeError>(body)
     };
     if service.node.config().is_pod {
         match (&parts.method, parts.uri.path()) {
@@ -97,6 +102,7 @@ async fn respond(
         }
     }
     let endpoint = endpoint?;
+    super::unused::check(endpoint.operation, &parts)?;
     let response = match endpoint.operation {
         OperationId::Identity => response::json(StatusCode::OK, &bootstrap::identity(service)),
         OperationId::Bootstrap => bootstrap::bootstrap(service, &body().await?.bytes).await?,
@@ -108,7 +114,7 @@ async fn respond(
         }
         _ => {
             let operations = AdminService { plan_cache: &service.plan_cache, broker: session.broker? };
-            dispatch(&operations, service.node.config(), &endpoint, parts.uri.query(), body).await?
+            dispatch(&operations, service, &endpoint, parts.uri.query(), body).await?
         }
     };
     Ok(with_resources(response, client, session.resources, parts.method.is_safe())?)
@@ -116,7 +122,7 @@ async fn respond(
 
 async fn dispatch(
     service: &AdminService<'_>,
-    config: &Config,
+    peer: &Service,
     endpoint: &MatchedEndpoint,
     query: Option<&str>,
     body: impl AsyncFnOnce() -> Result<ReceivedBody, ServeError>,
@@ -136,7 +142,7 @@ async fn dispatch(
             service.skip_lost(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
         }
         OperationId::InspectArchive => Ok(service.describe_archive()),
-        OperationId::EnableArchive => service.enable_archive(config, &body().await?.bytes).await,
+        OperationId::EnableArchive => service.enable_archive(peer.node.config(), &body().await?.bytes).await,
         OperationId::DisableArchive => service.disable_archive(&body().await?.bytes).await,
         OperationId::RequestCheckpoint => service.request_checkpoint(&body().await?.bytes).await,
         OperationId::ResumeArchive => service.resume_archive(&body().await?.bytes).await,
@@ -148,7 +154,13 @@ async fn dispatch(
         OperationId::DescribeBalancing => Ok(service.balancing()),
         OperationId::SetBalancing => service.set_balancing(&body().await?.bytes).await,
         OperationId::ListAccess => Ok(service.access_rules()),
-        OperationId::SetAccessPolicy => service.set_access_policy(&body().await?.bytes).await,
+        OperationId::SetAccessPolicy => service.set_access_policy(peer, &body().await?.bytes).await,
+        OperationId::AlterQuotas => service.alter_quotas(peer, &body().await?.bytes).await,
+        OperationId::CreateAcls => service.create_acls(&body().await?.bytes).await,
+        OperationId::DeleteAcls => service.delete_acls(&body().await?.bytes).await,
+        OperationId::AlterToken => {
+            service.alter_token(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
+        }
         OperationId::PutToken => {
             service.put_token(endpoint.names.first().ok_or_else(not_found)?, &body().await?.bytes).await
         }

@@ -58,7 +58,7 @@ pub(super) async fn serve(
     state.count_request(record.label);
     state.software.set(request.headers().get(http::header::USER_AGENT).map_or(&[], |agent| agent.as_bytes()));
     let mut caller = None;
-    let mut response = match respond(app, connection, endpoint, request, &mut caller).await {
+    let mut response = match respond(app, connection, endpoint, request, &record, &mut caller).await {
         Ok(response) if is_head => without_body(response),
         Ok(response) => response,
         Err(ServeError::Problem(problem)) => {
@@ -90,6 +90,7 @@ async fn respond(
     connection: &ConnectionContext,
     endpoint: Result<MatchedEndpoint, Problem>,
     request: Request<RequestBody>,
+    record: &RequestRecord,
     caller: &mut Option<Arc<Caller>>,
 ) -> Result<Response, ServeError> {
     let service = &app.service;
@@ -140,6 +141,7 @@ async fn respond(
     }
     let session = service.admit(bearer(&parts.headers), client).await?;
     *caller = Some(session.caller);
+    super::unused::check(operation, &parts)?;
     let mut broker = session.broker?;
     if operation == OperationId::PublishStream {
         let request = session.resources.connection;
@@ -152,7 +154,7 @@ async fn respond(
         let partitions = broker.handle.meta().topic(&names[0]).map_or(0, |topic| topic.partitions);
         broker.memory.add(VISIT_BYTES * usize::from(partitions))?;
     }
-    let context = RequestContext { service, connection: client, broker, parts, names };
+    let context = RequestContext { service, connection: client, broker, parts, record, names };
     let response = dispatch(operation, context, body).await?;
     drop(draft);
     Ok(with_resources(response, client, session.resources, is_safe)?)
@@ -169,6 +171,7 @@ fn visits_partitions(operation: OperationId) -> bool {
             | O::ListGroups
             | O::DescribeGroup
             | O::PutGroup
+            | O::AlterGroup
             | O::ResetGroup
             | O::ListDeliveries
             | O::ListDead
@@ -248,6 +251,7 @@ async fn dispatch(
         OperationId::ListDeliveries => usage::deliveries(broker, &context.names).boxed().await,
         OperationId::ListDead => groups::list_dead(broker, &context.names).boxed().await,
         OperationId::PutGroup
+        | OperationId::AlterGroup
         | OperationId::PullGroup
         | OperationId::AcknowledgeGroup
         | OperationId::RetryDead
@@ -257,6 +261,7 @@ async fn dispatch(
             let (names, body) = (&context.names, &body.bytes);
             match operation {
                 OperationId::PutGroup => groups::put(broker, names, body).boxed().await,
+                OperationId::AlterGroup => groups::alter(broker, names, body).boxed().await,
                 OperationId::PullGroup => groups::pull::pull(&context, body).await,
                 OperationId::AcknowledgeGroup => groups::pull::acknowledge(&context, body).await,
                 OperationId::ResetGroup => groups::reset(broker, names, body).boxed().await,

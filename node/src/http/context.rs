@@ -89,6 +89,7 @@ pub(super) struct RequestContext<'s> {
     pub connection: &'s ClientConnection,
     pub broker: BrokerClient,
     pub parts: Parts,
+    pub record: &'s RequestRecord,
     /// The names in the path, in the order of the path.
     pub names: Vec<Name>,
 }
@@ -117,7 +118,9 @@ impl RequestContext<'_> {
     /// `unsupported-media-type`, `batch-too-large`, `overloaded`.
     pub async fn json_body(&self, body: RequestBody) -> Result<ReceivedBody, ServeError> {
         media::expect_json(self.header(&http::header::CONTENT_TYPE))?;
-        self.read(body, CONTROL_BYTES_MAX, Code::BatchTooLarge).await
+        let body = self.read(body, CONTROL_BYTES_MAX, Code::BatchTooLarge).await?;
+        self.record.keep_body(&body.bytes);
+        Ok(body)
     }
 
     /// Reads the request's body.

@@ -2,14 +2,16 @@
 
 pub(super) mod pull;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_api::groups::{GroupList, PutGroup, ResetGroup, SelectDead};
+use hcube_api::groups::{GroupList, GroupPatch, ResetGroup, SelectDead};
 use hcube_api::messages::Start;
 use hcube_api::{Code, Problem, json};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::ask;
 use hcube_core::access::AccessAction;
+use hcube_core::consumer_group::GroupSettings;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
@@ -18,34 +20,83 @@ use super::body::Response;
 use super::response;
 use crate::service::access::caller::{SUBSCRIBE, as_resource};
 use crate::service::broker::BrokerClient;
-use crate::service::error::unknown_topic;
+use crate::service::error::{shutting_down, unknown_topic};
 use crate::service::groups::{GroupClient, put_settings};
 use crate::service::reads::reader::partitions::{End, resolve_offsets};
 
 /// `PUT /v1/topics/{topic}/groups/{group}`
 pub(super) async fn put(broker: &BrokerClient, names: &[Name], body: &[u8]) -> Result<Response, Problem> {
-    let (topic, name) = (&names[0], &names[1]);
-    let request: &PutGroup = &json::from_slice_or_default(body)?;
-    let settings = &request.settings()?;
-    let put = |topic: Arc<Topic>| async move {
-        let stored = broker.group_name(&topic, name, AccessAction::Read)?;
-        let current = match topic.group(&stored) {
-            Some(_) => Arc::clone(&topic),
-            None => broker.fetch_topic(&topic.name, SUBSCRIBE).await?,
-        };
-        let is_new = current.group(&stored).is_none();
-        let changed = put_settings(broker, &current, &stored, Some(settings.clone())).await?;
-        let client = GroupClient::new(broker, changed, &stored, name, is_new)
-            .ok_or_else(|| unknown_topic(&topic.name))?;
-        if let Some(from) = request.from.as_ref().filter(|from| **from != Start::Earliest) {
-            // Has no effect where the group has progress. So an incomplete request can be repeated.
-            let starts = resolve_offsets(broker, &client.topic, from, None, End::Visible).await?;
-            let start = |(partition, at)| (partition, vec![GroupChange::Start { at }]);
-            client.change(starts.into_iter().map(start).collect()).await?;
+    declare(broker, names, &json::from_slice_or_default(body)?, true).await
+}
+
+/// `PATCH /v1/topics/{topic}/groups/{group}`
+pub(super) async fn alter(broker: &BrokerClient, names: &[Name], body: &[u8]) -> Result<Response, Problem> {
+    let patch: GroupPatch = json::from_slice(body)?;
+    if patch.from.is_some() {
+        return Err(Problem::invalid("from is only for a new group; to move an existing one, reset it"));
+    }
+    declare(broker, names, &patch, false).await
+}
+
+async fn declare(
+    broker: &BrokerClient,
+    names: &[Name],
+    patch: &GroupPatch,
+    may_create: bool,
+) -> Result<Response, Problem> {
+    let name = &names[1];
+    // The settings that stay must be the newest ones.
+    let topic = broker.fetch_topic(&names[0], SUBSCRIBE).await?;
+    let stored = broker.group_name(&topic, name, AccessAction::Read)?;
+    let Some(before) = topic.group(&stored).map(|group| &group.settings) else {
+        if !may_create {
+            return Err(Problem::new(
+                Code::UnknownGroup,
+                format!("topic {} has no consumer group {name}", topic.name),
+            ));
         }
-        described(&client, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
+        let group = create(broker, topic, stored, name.clone(), patch).await?;
+        return described(&group, StatusCode::CREATED).await;
     };
-    broker.with_topic(topic, SUBSCRIBE, put).await
+    let settings = Some(patch.apply(before)?).filter(|after| after != before);
+    let topic = put_settings(broker, &topic, &stored, settings).await?;
+    let group =
+        GroupClient::new(broker, topic, &stored, name, false).ok_or_else(|| unknown_topic(&names[0]))?;
+    described(&group, StatusCode::OK).await
+}
+
+/// Creates a group at its start position. A repeated request does not move the group, so the position is resolved first.
+async fn create(
+    broker: &BrokerClient,
+    topic: Arc<Topic>,
+    stored: Name,
+    name: Name,
+    patch: &GroupPatch,
+) -> Result<Arc<GroupClient>, Problem> {
+    // Without settings, the request leaves those of a group that another client creates at the same time.
+    let settings = Some(patch.apply(&GroupSettings::default())?).filter(|it| *it != GroupSettings::default());
+    let mut starts = BTreeMap::new();
+    if let Some(from) = patch.from.as_ref().filter(|from| **from != Start::Earliest) {
+        let offsets = resolve_offsets(broker, &topic, from, None, End::Visible).await?;
+        starts
+            .extend(offsets.into_iter().map(|(partition, at)| (partition, vec![GroupChange::Start { at }])));
+    }
+    let broker = broker.clone();
+    // The task makes both steps, also if the client disconnects between them.
+    let task = tokio::spawn(async move {
+        let changed = put_settings(&broker, &topic, &stored, settings).await?;
+        let group = GroupClient::new(&broker, changed, &stored, &name, true)
+            .ok_or_else(|| unknown_topic(&topic.name))?;
+        group.change(starts).await.map_err(|problem| {
+            let detail = format!(
+                "group {name} was created, but may begin with the earliest message in some partitions: {}; move it with `hcube group reset`",
+                problem.detail
+            );
+            Problem::new(Code::GroupExists, detail)
+        })?;
+        Ok(group)
+    });
+    task.await.unwrap_or_else(|_| Err(shutting_down()))
 }
 
 /// `GET /v1/topics/{topic}/groups/{group}`

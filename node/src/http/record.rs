@@ -2,8 +2,11 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::time::Instant;
 
+use bytes::Bytes;
+use hcube_api::json;
 use hcube_api::openapi::OperationId;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Uri};
@@ -25,7 +28,12 @@ pub(super) struct RequestRecord {
     client: IpAddr,
     /// For the audit log.
     pub detail: String,
+    /// The JSON body of an audited request.
+    body: OnceLock<Bytes>,
 }
+
+/// Fields of bodies that the audit log leaves out.
+const SECRET_FIELDS: [&str; 2] = ["password", "sha256"];
 
 /// An extension of a response: what was changed, if the path does not tell.
 #[derive(Debug, Clone)]
@@ -41,13 +49,37 @@ impl RequestRecord {
             uri: request.uri().clone(),
             client,
             detail: String::new(),
+            body: OnceLock::new(),
         }
     }
 
     /// Describes the batches of a publish stream by the request that opened it.
     pub fn publish_stream(parts: &Parts, client: IpAddr) -> Self {
         let (method, uri) = (parts.method.clone(), parts.uri.clone());
-        Self { label: "publish-stream", is_audited: false, method, uri, client, detail: String::new() }
+        Self {
+            label: "publish-stream",
+            is_audited: false,
+            method,
+            uri,
+            client,
+            detail: String::new(),
+            body: OnceLock::new(),
+        }
+    }
+
+    /// Keeps the JSON body for the audit log.
+    pub fn keep_body(&self, body: &Bytes) {
+        if self.is_audited {
+            self.body.get_or_init(|| body.clone());
+        }
+    }
+
+    /// The values of a change, as JSON without secrets.
+    fn values(&self) -> Option<String> {
+        let mut fields: serde_json::Map<String, serde_json::Value> =
+            json::from_slice(self.body.get()?).ok()?;
+        fields.retain(|name, _| !SECRET_FIELDS.contains(&name.as_str()));
+        (!fields.is_empty()).then(|| serde_json::Value::Object(fields).to_string())
     }
 
     /// Reports the request. `caller` is `None` without a valid token.
@@ -82,13 +114,14 @@ impl RequestRecord {
         began: Instant,
     ) {
         let Self { label, is_audited, client, .. } = *self;
+        let values = (status.is_success() && self.detail.is_empty()).then(|| self.values()).flatten();
         let request = EndedRequest {
             label,
             method: &self.method,
             path,
             client,
             status: status.as_u16(),
-            detail: &self.detail,
+            detail: values.as_ref().unwrap_or(&self.detail),
             is_audited,
             began,
         };

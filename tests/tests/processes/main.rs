@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "clippy allows unwrap in tests, but not in their helpers")]
 
+mod administration;
 mod archive;
 mod authentication;
 mod bad_input;

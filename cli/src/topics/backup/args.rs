@@ -8,6 +8,9 @@ use hcube_core::topic::Name;
 
 use crate::args::list::item;
 
+/// How an archive is restored.
+pub const RESTORE_ARCHIVE: &str = "an archive becomes a new hypercube with `hcube server init --archive URL --restore` or `hcube local up --archive URL --restore`";
+
 /// Arguments of `hcube backup`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
@@ -33,7 +36,7 @@ Examples:
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
     /// Directory of the backup
-    #[arg(value_name = "DIRECTORY")]
+    #[arg(value_name = "DIRECTORY", value_parser = parse_backup)]
     pub directory: PathBuf,
     /// Topics; a `*` at the end stands for any text
     #[arg(long, alias = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',', default_value = "*", value_parser = item::<TopicPattern>)]
@@ -60,6 +63,27 @@ fn parse_directory(text: &str) -> Result<PathBuf, String> {
         "restore" | "load" | "list" | "ls" | "check" | "verify" => {
             Err("use `hcube restore DIRECTORY`, with --check to list what it contains".into())
         }
+        "status" | "show" | "describe" | "info" | "enable" | "disable" | "delete" | "help" => Err(format!(
+            "`hcube backup` has no subcommands; the continuous backup is `hcube archive`, and a directory of this name is ./{text}"
+        )),
+        _ if is_url(text) => Err(
+            "a backup is a local directory; to back up to an object store, use `hcube archive enable URL`"
+                .into(),
+        ),
         _ => Ok(text.into()),
     }
+}
+
+fn parse_backup(text: &str) -> Result<PathBuf, String> {
+    if is_url(text) {
+        return Err(format!("a backup is a local directory; {RESTORE_ARCHIVE}"));
+    }
+    Ok(text.into())
+}
+
+/// Other colons are common in the names of backups, as in `2026-12-17T08:00`.
+fn is_url(text: &str) -> bool {
+    text.split_once(":/").is_some_and(|(scheme, _)| {
+        scheme.starts_with(|c: char| c.is_ascii_alphabetic()) && !scheme.contains('/')
+    })
 }

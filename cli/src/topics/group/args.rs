@@ -1,14 +1,15 @@
 //! Arguments of `hcube group`, `hcube work` and `hcube ack`.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hcube_api::groups::{GroupAcks, LeaseId, MessagePosition, PutGroup, RejectedLease, SelectDead};
-use hcube_api::messages::Start;
+use hcube_api::groups::{GroupAcks, GroupPatch, LeaseId, MessagePosition, RejectedLease, SelectDead};
 use hcube_cli_common::units::parse_duration;
-use hcube_core::consumer_group::{GroupOrder, GroupSettings};
+use hcube_core::consumer_group::GroupOrder;
 use hcube_core::topic::Name;
 
+use crate::args::checked::{Checked, FromRaw};
 use crate::args::position::{Position, parse_position};
 
 /// Arguments of `hcube group`.
@@ -32,11 +33,26 @@ pub enum GroupCommand {
         #[arg(long)]
         kafka: bool,
     },
-    /// Create a group, or change the settings of an existing one
+    /// Create a group; of an existing one, only the given settings change
     #[command(aliases = ["add", "new"])]
     Create {
         #[command(flatten)]
         group: GroupName,
+        #[command(flatten)]
+        settings: GroupSettingsArgs,
+        /// Start position, as for `hcube group reset --to`; an existing group stays where it is [default: earliest]
+        #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = parse_position)]
+        from: Option<Position>,
+    },
+    /// Change the given settings of a group; the others stay, and so does its position
+    #[command(
+        aliases = ["edit", "update", "set"],
+        allow_missing_positional = true,
+        group = clap::ArgGroup::new("change").args(["order", "lease", "attempts", "backoff"]).required(true).multiple(true)
+    )]
+    Alter {
+        #[command(flatten)]
+        group: SoughtGroup,
         #[command(flatten)]
         settings: GroupSettingsArgs,
     },
@@ -81,19 +97,11 @@ pub enum GroupCommand {
         group: SoughtGroup,
     },
     /// Deliver dead messages again
-    Retry {
-        #[command(flatten)]
-        group: GroupName,
-        #[command(flatten)]
-        selection: DeadSelection,
-    },
+    #[command(override_usage = "hcube group retry [OPTIONS] [TOPIC] <GROUP> <MESSAGE...|--all>")]
+    Retry(Checked<DeadSelection>),
     /// Remove messages from the list of dead messages; they remain in the topic
-    Discard {
-        #[command(flatten)]
-        group: GroupName,
-        #[command(flatten)]
-        selection: DeadSelection,
-    },
+    #[command(override_usage = "hcube group discard [OPTIONS] [TOPIC] <GROUP> <MESSAGE...|--all>")]
+    Discard(Checked<DeadSelection>),
 }
 
 /// A consumer group.
@@ -130,24 +138,21 @@ pub struct LagArgs {
     pub group: Option<String>,
 }
 
-/// Settings of `hcube group create`.
+/// Settings of `hcube group create` and `alter`.
 #[derive(Debug, Clone, Args)]
 pub struct GroupSettingsArgs {
-    /// partition: in order within each partition; none: a work queue. Cannot be changed later
-    #[arg(long, value_enum, default_value_t = OrderArg::Partition, hide_possible_values = true)]
-    order: OrderArg,
-    /// Time after which an unfinished message goes to another consumer, if its consumer has gone; 1s to 1h
-    #[arg(long, value_name = "TIME", value_parser = parse_ms, default_value = "30s")]
-    lease: u32,
-    /// Number of deliveries after which a failing message is dead, 2 to 1000
-    #[arg(long, value_name = "N", default_value_t = GroupSettings::default().attempts)]
-    attempts: u16,
-    /// Delays before a failed message is delivered again; the last one repeats
-    #[arg(long, value_name = "TIME,...", value_delimiter = ',', value_parser = parse_ms, default_value = "1s,10s")]
-    backoff: Vec<u32>,
-    /// Start position of a new group, as for `hcube group reset --to` [default: earliest]
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = parse_position)]
-    pub from: Option<Position>,
+    /// partition: in order within each partition; none: a work queue. Cannot be changed later [default: partition, or as before]
+    #[arg(long, value_enum, hide_possible_values = true)]
+    order: Option<OrderArg>,
+    /// Time after which an unfinished message goes to another consumer, if its consumer has gone; 1s to 1h [default: 30s, or as before]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms)]
+    lease: Option<u32>,
+    /// Number of deliveries after which a failing message is dead, 2 to 1000 [default: 5, or as before]
+    #[arg(long, value_name = "N")]
+    attempts: Option<u16>,
+    /// Delays before a failed message is delivered again; the last one repeats [default: 1s,10s, or as before]
+    #[arg(long, value_name = "TIME,...", value_delimiter = ',', value_parser = parse_ms)]
+    backoff: Option<Vec<u32>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -157,32 +162,66 @@ enum OrderArg {
 }
 
 impl GroupSettingsArgs {
-    /// Returns the request, with the resolved start position.
-    pub fn to_request(&self, from: Option<Start>) -> PutGroup {
-        let order = match self.order {
+    pub fn into_patch(self) -> GroupPatch {
+        let mut patch = GroupPatch::default();
+        patch.order = self.order.map(|order| match order {
             OrderArg::Partition => GroupOrder::Partition,
             OrderArg::None => GroupOrder::None,
-        };
-        let Self { lease, attempts, ref backoff, .. } = *self;
-        PutGroup { order, lease_ms: lease, attempts, backoff_ms: backoff.clone(), from }
+        });
+        patch.lease_ms = self.lease;
+        patch.attempts = self.attempts;
+        patch.backoff_ms = self.backoff;
+        patch
     }
 }
 
-/// Dead messages.
+/// Arguments of `hcube group retry` and `discard`. Without a topic, the other words move up.
 #[derive(Debug, Clone, Args)]
-#[group(required = true, multiple = false)]
-pub struct DeadSelection {
+pub struct DeadArgs {
+    /// Topic [default: the one that has this group]
+    topic: Option<Name>,
+    /// Consumer group
+    group: Option<String>,
     /// Messages as PARTITION:OFFSET
-    #[arg(value_name = "MESSAGE", value_parser = parse_message)]
-    messages: Vec<MessagePosition>,
+    #[arg(value_name = "MESSAGE")]
+    messages: Vec<String>,
     /// All dead messages
     #[arg(long)]
     all: bool,
+    /// The owner of the group, as in the list: a namespace, token:NAME or - [default: you]
+    #[arg(long)]
+    owner: Option<String>,
 }
 
-impl DeadSelection {
-    pub fn to_request(&self) -> SelectDead {
-        SelectDead { all: self.all, messages: self.messages.clone() }
+/// Dead messages of a group.
+#[derive(Debug, Clone)]
+pub struct DeadSelection {
+    pub group: SoughtGroup,
+    pub selected: SelectDead,
+}
+
+impl FromRaw for DeadSelection {
+    type Raw = DeadArgs;
+
+    fn from_raw(
+        DeadArgs { topic, group, mut messages, all, owner }: DeadArgs,
+        _: &clap::ArgMatches,
+    ) -> Result<Self, String> {
+        let first = topic.ok_or("name the group; see `hcube group list`")?;
+        // Names have no colon.
+        let (topic, group) = match group {
+            Some(group) if !group.contains(':') => (Some(first), group),
+            message => {
+                messages.splice(..0, message);
+                (None, first.into())
+            }
+        };
+        let messages = messages.iter().map(|text| parse_message(text)).collect::<Result<_, _>>()?;
+        let selected = SelectDead { all, messages };
+        selected
+            .check()
+            .map_err(|_| "give either --all, or messages as PARTITION:OFFSET from `hcube group dead`")?;
+        Ok(Self { group: SoughtGroup { topic, group, owner }, selected })
     }
 }
 
@@ -200,6 +239,9 @@ pub struct WorkArgs {
     /// Stop when the group has no more messages, instead of waiting for new ones; fails if one of them is dead
     #[arg(long)]
     pub stop_when_empty: bool,
+    /// Kill a program with its child processes after this time, such as 5m; the attempt counts as failed [default: no limit]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    pub timeout: Option<Duration>,
     /// Program to run for each message, with its arguments
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
@@ -272,6 +314,12 @@ impl AckArgs {
 /// Parses a duration; returns milliseconds.
 fn parse_ms(text: &str) -> Result<u32, String> {
     u32::try_from(parse_duration(text)?.as_millis()).map_err(|_| "too long".to_owned())
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    Some(parse_duration(text)?)
+        .filter(|time| !time.is_zero())
+        .ok_or_else(|| "must be greater than 0; for no limit, leave it out".into())
 }
 
 fn parse_message(text: &str) -> Result<MessagePosition, String> {

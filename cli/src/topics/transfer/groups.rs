@@ -154,14 +154,20 @@ impl GroupTarget<'_> {
             // A client without such a group gets the description of that of the topic's owner.
             _ => self.client.groups(topic).await?.into_iter().find(|existing| existing.group == *name),
         };
-        let Some(existing) = existing else {
+        let existing = if let Some(existing) = existing {
+            existing
+        } else {
             let mut from = Cursor::new(self.topic.id);
             positions.iter().for_each(|(partition, position)| from.set(*partition, *position));
             let backoff_ms = backoff_ms.clone();
             let settings =
                 PutGroup { order, lease_ms, attempts, backoff_ms, from: Some(Start::Cursor(from)) };
-            self.client.put_group(topic, name, &settings).await?;
-            return Ok(());
+            let created = self.client.put_group(topic, name, &settings).await?;
+            if created.is_new {
+                return Ok(());
+            }
+            // An interrupted attempt has created the group, and may not have moved it.
+            created.group
         };
         if (existing.order, existing.lease_ms, existing.attempts, &existing.backoff_ms)
             != (order, lease_ms, attempts, backoff_ms)

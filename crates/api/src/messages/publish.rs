@@ -54,6 +54,9 @@ impl PublishRequest {
             }
             (header, query) => header.or(query),
         };
+        if map.get_all(headers::KEY).iter().count() > 1 {
+            return Err(Problem::invalid("a message has one key; send the header Hcube-Key once"));
+        }
         let key = match map.get(headers::KEY) {
             Some(value) => Some(unescape(headers::KEY, value.as_bytes())?),
             None => None,

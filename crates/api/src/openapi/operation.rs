@@ -179,6 +179,16 @@ pub enum OperationId {
     ResumeArchive,
     /// `POST /v1/restore`
     Restore,
+    /// `PATCH /v1/topics/{topic}/groups/{group}`
+    AlterGroup,
+    /// `PATCH /v1/access/tokens/{token}`
+    AlterToken,
+    /// `PATCH /v1/access/quotas`
+    AlterQuotas,
+    /// `POST /v1/access/acls`
+    CreateAcls,
+    /// `POST /v1/access/acls/delete`
+    DeleteAcls,
 }
 
 impl OperationId {
@@ -279,6 +289,11 @@ impl OperationId {
             Self::MeasureLoad => "measure-load",
             Self::DescribeBalancing => "describe-balancing",
             Self::SetBalancing => "set-balancing",
+            Self::AlterGroup => "alter-group",
+            Self::AlterToken => "alter-token",
+            Self::AlterQuotas => "alter-quotas",
+            Self::CreateAcls => "create-acls",
+            Self::DeleteAcls => "delete-acls",
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hcube_api::groups::{
-    DeadMessages, GroupAcks, GroupAcksResponse, GroupDescription, GroupList, LeaseId, PullGroup, PutGroup,
-    ResetGroup, SelectDead,
+    DeadMessages, GroupAcks, GroupAcksResponse, GroupDescription, GroupList, GroupPatch, LeaseId, PullGroup,
+    PutGroup, ResetGroup, SelectDead,
 };
 use hcube_api::messages::Message;
 use hcube_api::messages::frames::BatchFrame;
@@ -39,7 +39,7 @@ pub struct LeasedBatch {
 }
 
 impl Client {
-    /// Creates a consumer group, or changes its settings.
+    /// Creates a consumer group, or replaces all of its settings.
     ///
     /// # Errors
     /// `unknown-topic`; `group-exists` if it exists with another order; see [`Error`].
@@ -51,6 +51,33 @@ impl Client {
     ) -> Result<CreatedGroup, Error> {
         let response = self.execute(&request(Method::PUT, topic, group, "").json(settings)).await?;
         Ok(CreatedGroup { group: response.json()?, is_new: response.status == StatusCode::CREATED })
+    }
+
+    /// Creates a consumer group, or changes only the given settings of an existing one.
+    ///
+    /// # Errors
+    /// Those of [`Self::put_group`].
+    pub async fn declare_group(
+        &self,
+        topic: &Name,
+        group: &Name,
+        patch: &GroupPatch,
+    ) -> Result<CreatedGroup, Error> {
+        let response = self.execute(&request(Method::PUT, topic, group, "").json(patch)).await?;
+        Ok(CreatedGroup { group: response.json()?, is_new: response.status == StatusCode::CREATED })
+    }
+
+    /// Changes the given settings of an existing consumer group.
+    ///
+    /// # Errors
+    /// `unknown-group`; `method-not-allowed` from peers of earlier versions; those of [`Self::put_group`].
+    pub async fn alter_group(
+        &self,
+        topic: &Name,
+        group: &Name,
+        patch: &GroupPatch,
+    ) -> Result<GroupDescription, Error> {
+        self.execute(&request(Method::PATCH, topic, group, "").json(patch)).await?.json()
     }
 
     /// Returns the settings of a consumer group, and how far it is behind.

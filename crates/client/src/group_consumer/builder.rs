@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_api::Code;
-use hcube_api::groups::PutGroup;
+use hcube_api::groups::GroupPatch;
 use hcube_api::messages::PullQuery;
 use hcube_core::topic::Name;
 use tokio::sync::mpsc;
@@ -60,7 +60,7 @@ impl GroupConsumerBuilder {
         let CreatedGroup { group, is_new } = match client.describe_group(&topic, &name).await {
             Ok(group) => CreatedGroup { group, is_new: false },
             Err(error) if error.code() == Some(Code::UnknownGroup) => {
-                client.put_group(&topic, &name, &PutGroup::default()).await?
+                client.declare_group(&topic, &name, &GroupPatch::default()).await?
             }
             Err(error) => return Err(error),
         };

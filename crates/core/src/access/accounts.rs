@@ -1,4 +1,4 @@
-//! The access rules from [`feature::ACCOUNTS`](crate::feature::ACCOUNTS) on: users, ACLs, observers and renewed tokens.
+//! The access rules from [`feature::ACCOUNTS`] on: users, ACLs, observers and renewed tokens.
 
 mod codec;
 
@@ -10,10 +10,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::acl::coded;
-use super::{Access, AccessChange, AccessTooLarge, Acl, AclSet, GrantName, UserName};
-use crate::limits;
+use super::{
+    Access, AccessChange, AccessTooLarge, Acl, AclSet, GrantName, QuotaChange, Right, RightsChange,
+    StaticToken, TopicRights, UserName, rights_for, split_rights,
+};
 use crate::topic::Name;
 use crate::tree::CollectTree as _;
+use crate::{feature, limits};
 
 coded! {
     /// The hash function of SCRAM.
@@ -90,6 +93,8 @@ pub struct Accounts {
     pub previous_secrets: BTreeMap<Name, Vec<TokenSecret>>,
     /// When a use of each secret was last reported, in milliseconds since 1970. It changes without a new version.
     pub last_used_ms: BTreeMap<[u8; 32], u64>,
+    /// All rights of the tokens whose rights have different topics. [`Access::tokens`] has only the first of their [`split_rights`].
+    pub token_rights: BTreeMap<Name, TopicRights>,
 }
 
 /// Sets or deletes a credential. A user exists while it has one.
@@ -128,6 +133,23 @@ pub enum AccountChange {
     RemoveAcls(Vec<Acl>),
     /// Tag 8: Blocks a user, or removes its block.
     SetBlocked(UserName, bool),
+    /// Tag 9: Adds a static token, or replaces the one of that name.
+    PutToken(Name, TokenSecret, TopicRights),
+    /// Tag 10: Changes the rights of an existing token.
+    AlterToken(Name, RightsChange),
+    /// Tag 11: Changes the default quota, and those of some tenants.
+    AlterQuotas(QuotaChange, Vec<(String, QuotaChange)>),
+}
+
+impl AccountChange {
+    /// The feature level that the change needs.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::PutToken(..) | Self::AlterToken(..) | Self::AlterQuotas(..) => feature::ACCESS_EDITS,
+            _ => feature::ACCOUNTS,
+        }
+    }
 }
 
 impl From<AccessChange> for AccountChange {
@@ -144,6 +166,15 @@ impl Accounts {
             .get(name)
             .map(|token| TokenSecret { sha256: token.sha256, expires_at_ms: token.expires_at_ms });
         newest.into_iter().chain(self.previous_secrets.get(name).into_iter().flatten().rev().copied())
+    }
+
+    /// The rights of a token. Empty if there is no such token.
+    #[must_use]
+    pub fn rights_of(&self, access: &Access, name: &Name) -> TopicRights {
+        let Some(token) = access.tokens.get(name) else { return TopicRights::new() };
+        let observe = self.observing_tokens.contains(name).then_some(Right::Observe);
+        let rights = token.verbs.iter().map(|verb| Right::from(*verb)).chain(observe);
+        self.token_rights.get(name).cloned().unwrap_or_else(|| rights_for(rights, &token.topics))
     }
 
     /// Applies a change, and returns the version of the rules.
@@ -189,10 +220,12 @@ impl Accounts {
                             self.previous_secrets.remove(name);
                         }
                         set_member(&mut self.observing_tokens, name.clone(), token_observes);
+                        self.token_rights.remove(name);
                     }
                     AccessChange::RemoveToken { name } => {
                         self.previous_secrets.remove(name);
                         self.observing_tokens.remove(name);
+                        self.token_rights.remove(name);
                     }
                     AccessChange::Block { .. } | AccessChange::Unblock { .. } => {}
                 }
@@ -225,7 +258,41 @@ impl Accounts {
             AccountChange::SetBlocked(user, is_blocked) => {
                 set_member(&mut self.blocked_users, user, is_blocked)
             }
+            AccountChange::PutToken(name, secret, rights) => self.put_token(access, name, secret, rights)?,
+            AccountChange::AlterToken(name, change) => {
+                let before = self.rights_of(access, &name);
+                let after = change.apply(before.clone());
+                let newest = self.secrets(access, &name).next();
+                if let Some(secret) = newest.filter(|_| after != before) {
+                    self.put_token(access, name, secret, after)?;
+                }
+            }
+            AccountChange::AlterQuotas(default, tenants) => {
+                let bytes_max = limits::ACCESS_BYTES_MAX - limits::BLOCKS_BYTES_RESERVED;
+                Arc::make_mut(access).edit(bytes_max, |access| access.quotas.change(default, &tenants))?;
+            }
         }
+        Ok(())
+    }
+
+    fn put_token(
+        &mut self,
+        access: &mut Arc<Access>,
+        name: Name,
+        TokenSecret { sha256, expires_at_ms }: TokenSecret,
+        rights: TopicRights,
+    ) -> Result<(), AccessTooLarge> {
+        let mut rules = split_rights(&rights).into_iter();
+        let (first, topics) = rules.next().unwrap_or_default();
+        let verbs = first.iter().filter_map(|right| right.verb()).collect_tree();
+        let token = StaticToken { sha256, verbs, topics, expires_at_ms };
+        let change = AccountChange::Rules {
+            change: AccessChange::PutToken { name: name.clone(), token },
+            token_observes: first.contains(&Right::Observe),
+            observing_grants: BTreeSet::new(),
+        };
+        self.replace(access, change)?;
+        self.token_rights.extend(rules.next().map(|_| (name, rights)));
         Ok(())
     }
 

@@ -23,6 +23,12 @@ pub enum Right {
     Observe,
 }
 
+impl From<Verb> for Right {
+    fn from(verb: Verb) -> Self {
+        Self::ALL[verb as usize]
+    }
+}
+
 impl Right {
     /// All rights.
     pub const ALL: [Self; 5] = [Self::Publish, Self::Subscribe, Self::Create, Self::Delete, Self::Observe];

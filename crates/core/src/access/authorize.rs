@@ -57,7 +57,7 @@ pub enum Denied {
     #[error("token {0} has expired; get a new secret with `hcube token renew {0}`")]
     ExpiredToken(Name),
     /// The static token does not have this right.
-    #[error("token {token} may not {} topic {topic}; create one that may with `hcube token create`", describe(*.verb))]
+    #[error("token {token} may not {} topic {topic}; an administrator can allow it with `hcube token alter {token} --add`", describe(*.verb))]
     TokenRights {
         /// Name of the token.
         token: Name,

@@ -62,8 +62,17 @@ impl Access {
             AccessChange::Block { .. } => limits::ACCESS_BYTES_MAX,
             _ => limits::ACCESS_BYTES_MAX - limits::BLOCKS_BYTES_RESERVED,
         };
+        self.edit(bytes_max, |access| access.replace(change))
+    }
+
+    /// Applies an edit, unless it lets the rules grow beyond this size.
+    pub(super) fn edit(
+        &mut self,
+        bytes_max: usize,
+        edit: impl FnOnce(&mut Self),
+    ) -> Result<u64, AccessTooLarge> {
         let mut after = self.clone();
-        after.replace(change);
+        edit(&mut after);
         if after == *self {
             return Ok(self.version);
         }

@@ -102,6 +102,12 @@ impl<'r> Authorizer<'r, '_> {
         topic: TargetTopic<'_>,
     ) -> Result<Permit<'r>, AccessRefusal> {
         let rights = action.rights();
+        if let Identity::Token { name } = who
+            && rights.iter().any(|right| self.has_further_right(who, *right, Some(topic)))
+        {
+            let owner = topic.owner.unwrap_or_default().to_owned();
+            return Ok(Permit { reason: PermitReason::Rule(Rule::Token(name.clone())), owner });
+        }
         let by_verb = match rights.first().map(|right| right.verb()) {
             _ if rights == Right::ALL => Some(self.access.authorize_describe(self.home, who, topic, 0)),
             Some(verb) => verb.map(|verb| self.access.authorize(self.home, who, verb, topic, 0)),
@@ -145,7 +151,9 @@ impl<'r> Authorizer<'r, '_> {
                 require(self.access.may_have_rights(self.home, who), "has no rights in this hypercube")
             }
             (None, A::Assign) => {
-                require(self.access.may_subscribe(self.home, who), "may not subscribe to any topic")
+                let subscribes = self.access.may_subscribe(self.home, who)
+                    || self.has_further_right(who, Right::Subscribe, None);
+                require(subscribes, "may not subscribe to any topic")
             }
             // Autoscalers need this, and only an administrator can create their tokens.
             (Some(NameOwner::Namespace), A::DescribeOffsets) if matches!(who, Identity::Token { .. }) => {
@@ -159,12 +167,22 @@ impl<'r> Authorizer<'r, '_> {
         }
     }
 
+    /// Whether [`Accounts::token_rights`] has this right on this topic, or on any topic.
+    fn has_further_right(&self, who: &Identity, right: Right, topic: Option<TargetTopic<'_>>) -> bool {
+        let Identity::Token { name } = who else { return false };
+        let topics = self.accounts.token_rights.get(name).and_then(|rights| rights.get(&right));
+        topics.into_iter().flatten().any(|pattern| topic.is_none_or(|topic| pattern.matches(topic.name)))
+    }
+
     /// The rule by which a client observes this topic, or any topic.
     fn observer(&self, who: &Identity, topic: Option<TargetTopic<'_>>) -> Option<Rule> {
         if self.is_home(who) {
             return Some(Rule::Home(self.home.to_owned()));
         }
         if let Identity::Token { name } = who {
+            if self.has_further_right(who, Right::Observe, topic) {
+                return Some(Rule::Token(name.clone()));
+            }
             let token = self.access.tokens.get(self.accounts.observing_tokens.get(name)?)?;
             let covers =
                 topic.is_none_or(|topic| token.topics.iter().any(|pattern| pattern.matches(topic.name)));
@@ -219,8 +237,12 @@ impl<'r> Authorizer<'r, '_> {
         });
         decided.map(PermitReason::Acl).map_err(|denial| {
             AccessRefusal::Missing(match denial {
-                Some(acl) => format!("{user} is denied {operation} on {resource} by {acl}; remove it with `kafka-acls --remove`"),
-                None => format!("no ACL allows {user} {operation} on {resource}; add one with `kafka-acls --add`"),
+                Some(acl) => format!(
+                    "{user} is denied {operation} on {resource} by {acl}; remove it with `hcube acl delete`"
+                ),
+                None => {
+                    format!("no ACL allows {user} {operation} on {resource}; add one with `hcube acl create`")
+                }
             })
         })
     }

@@ -89,6 +89,16 @@ impl TopicPattern {
             Self::Prefix(prefix) => topic.as_str().starts_with(prefix.as_str()),
         }
     }
+
+    /// Whether the pattern matches all topics that the other one matches.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (_, Self::Exact(name)) => self.matches(name),
+            (Self::Prefix(prefix), Self::Prefix(longer)) => longer.starts_with(prefix.as_str()),
+            (Self::Exact(_), Self::Prefix(_)) => false,
+        }
+    }
 }
 
 impl FromStr for TopicPattern {
@@ -143,6 +153,7 @@ as_text!(TopicPattern: PatternError, GrantName: InvalidIdentity);
 
 /// Rights that a namespace gives to others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Grant {
     /// Names of topics. A name that ends with `*` is a prefix.
     #[schemars(with = "Vec<String>")]

@@ -32,6 +32,34 @@ pub struct Quotas {
     pub tenants: BTreeMap<String, Quota>,
 }
 
+/// A change of a [`Quota`]. `None` keeps a limit, and `Some(None)` restores its default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct QuotaChange {
+    /// See [`Quota::topics`].
+    pub topics: Option<Option<u32>>,
+    /// See [`Quota::partitions`].
+    pub partitions: Option<Option<u32>>,
+    /// See [`Quota::requests_per_second`].
+    pub requests_per_second: Option<Option<u32>>,
+    /// See [`Quota::publish_bytes_per_second`].
+    pub publish_bytes_per_second: Option<Option<u64>>,
+}
+
+impl QuotaChange {
+    /// Returns the quota after the change.
+    #[must_use]
+    pub fn apply(self, before: Quota) -> Quota {
+        Quota {
+            topics: self.topics.unwrap_or(before.topics),
+            partitions: self.partitions.unwrap_or(before.partitions),
+            requests_per_second: self.requests_per_second.unwrap_or(before.requests_per_second),
+            publish_bytes_per_second: self
+                .publish_bytes_per_second
+                .unwrap_or(before.publish_bytes_per_second),
+        }
+    }
+}
+
 /// Number of topics that a namespace owns, and of their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OwnedTopics {
@@ -45,7 +73,7 @@ pub struct OwnedTopics {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "{} may own at most {limit} {resource}; delete unused topics, or let an administrator raise `{resource}` in \
-     `spec.access.quotas` of the Hypercube", describe(.namespace)
+     `spec.access.quotas` of the Hypercube, or on servers with `hcube quota set`", describe(.namespace)
 )]
 pub struct QuotaReached {
     /// The namespace. Empty: the hypercube's own.
@@ -74,6 +102,15 @@ impl Quotas {
             partitions: own.partitions.or(default.partitions).or(Some(limits::NAMESPACE_PARTITIONS_DEFAULT)),
             requests_per_second: own.requests_per_second.or(default.requests_per_second),
             publish_bytes_per_second: own.publish_bytes_per_second.or(default.publish_bytes_per_second),
+        }
+    }
+
+    /// Changes the default and some tenants. A tenant without a limit of its own is removed.
+    pub fn change(&mut self, default: QuotaChange, tenants: &[(String, QuotaChange)]) {
+        self.default = default.apply(self.default);
+        for (tenant, change) in tenants {
+            let quota = change.apply(self.tenants.remove(tenant).unwrap_or_default());
+            self.tenants.extend((quota != Quota::default()).then(|| (tenant.clone(), quota)));
         }
     }
 

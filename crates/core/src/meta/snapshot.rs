@@ -65,6 +65,11 @@ const SECTIONS: &[Section] = &[
         write: |meta, out| write_postcard(out, &meta.history),
         read: |meta, reader| read_postcard(reader).map(|history| meta.history = history),
     },
+    Section {
+        is_used: |meta| !meta.accounts.token_rights.is_empty(),
+        write: |meta, out| meta.accounts.write_token_rights(out),
+        read: |meta, reader| Arc::make_mut(&mut meta.accounts).read_token_rights(reader),
+    },
 ];
 
 impl Meta {

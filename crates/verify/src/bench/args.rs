@@ -9,8 +9,15 @@ use hcube_cli_common::units::parse_duration;
 /// Heading of the options that need `--pods`.
 const PODS: &str = "Load from pods";
 
+const COLUMNS: &str = "\
+Columns:
+  student per s  the rate of the student system in docs/student-system.md, which kept all in memory
+  ratio          the measured rate, divided by that one
+  of limit       the measured rate, as a part of what the disk and the network allow for one client";
+
 /// Arguments of `hcube bench`.
 #[derive(Debug, Clone, Args)]
+#[command(after_help = COLUMNS)]
 pub struct BenchArgs {
     /// Start a local hypercube with this number of peers, instead of using --endpoint
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]

@@ -139,7 +139,7 @@ impl BenchReport {
             "p50",
             "p99",
             "p99.9",
-            "seed per s",
+            "student per s",
             "ratio",
             "of limit",
         ]);

@@ -4,20 +4,29 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use hcube_api::access::PutToken;
-use hcube_api::accounts::{BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition};
+use hcube_api::accounts::{
+    BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, TokenPatch,
+};
+use hcube_api::acls::{AclBinding, AclList};
 use hcube_api::admin::is_invitation;
+use hcube_api::quotas::QuotasPatch;
 use hcube_api::{Code, Problem, json};
 use hcube_core::access::{
-    AccessChange, AccountChange, ScramCredential, ScramMechanism, TokenSecret, UserName,
+    AccessChange, AccountChange, Identity, Principal, Right, RightsChange, ScramCredential, ScramMechanism,
+    TokenSecret, UserName, rights_for,
 };
+use hcube_core::feature;
+use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
 use hcube_tls::scram;
 use http::StatusCode;
 
 use super::members::AdminService;
+use super::quotas::QuotaScope;
 use crate::http::body::Response;
 use crate::http::record::ChangedName;
 use crate::http::response;
+use crate::service::Service;
 use crate::service::access::accounts::{SALT_ALPHABET, SALT_BYTES};
 use crate::service::access::caller::since_1970_ms;
 
@@ -28,18 +37,80 @@ impl AdminService<'_> {
     }
 
     /// `PUT /v1/access`
-    pub async fn set_access_policy(&self, body: &[u8]) -> Result<Response, Problem> {
+    pub async fn set_access_policy(&self, service: &Service, body: &[u8]) -> Result<Response, Problem> {
         let PolicyDefinition { namespaces, grants, quotas, observing_grants, .. } = json::from_slice(body)?;
         if let Some(unknown) = observing_grants.iter().find(|name| !grants.contains_key(name)) {
             return Err(Problem::invalid(format!("observing_grants names {unknown}; add it to grants")));
+        }
+        // The operator sends all rules together, and one needless quota must not hold up the grants.
+        if !service.node.config().is_pod {
+            let scope = QuotaScope { home: &service.config.access.namespace, namespaces: &namespaces };
+            scope.check(&self.broker.handle.meta().access.quotas, &quotas)?;
         }
         let change = AccessChange::SetPolicy { namespaces, grants, quotas };
         self.change_access(AccountChange::Rules { change, token_observes: false, observing_grants }).await
     }
 
+    /// `PATCH /v1/access/quotas`
+    pub async fn alter_quotas(&self, service: &Service, body: &[u8]) -> Result<Response, Problem> {
+        let QuotasPatch { default, tenants, .. } = json::from_slice(body)?;
+        if service.node.config().is_pod {
+            return Err(Problem::invalid(
+                "the operator would undo this; change spec.access.quotas of the Hypercube instead",
+            ));
+        }
+        let tenants: Vec<_> = tenants.into_iter().map(|(tenant, patch)| (tenant, patch.into())).collect();
+        self.broker.catch_up_accounts().await?;
+        let meta = self.broker.handle.meta();
+        let mut after = meta.access.quotas.clone();
+        after.change(default.into(), &tenants);
+        QuotaScope { home: &service.config.access.namespace, namespaces: &meta.access.namespaces }
+            .check(&meta.access.quotas, &after)?;
+        let mut added =
+            after.tenants.keys().filter(|tenant| !meta.access.quotas.tenants.contains_key(*tenant));
+        added.try_for_each(|tenant| check_exists(&meta, tenant))?;
+        self.change_access(AccountChange::AlterQuotas(default.into(), tenants)).await
+    }
+
+    /// `POST /v1/access/acls`
+    pub async fn create_acls(&self, body: &[u8]) -> Result<Response, Problem> {
+        let acls = json::from_slice::<AclList>(body)?
+            .acls
+            .iter()
+            .map(AclBinding::parse_new)
+            .collect::<Result<_, _>>()?;
+        self.change_acls(AccountChange::AddAcls(acls)).await
+    }
+
+    /// `POST /v1/access/acls/delete`
+    pub async fn delete_acls(&self, body: &[u8]) -> Result<Response, Problem> {
+        let acls = json::from_slice::<AclList>(body)?
+            .acls
+            .iter()
+            .map(AclBinding::parse)
+            .collect::<Result<_, _>>()?;
+        self.change_acls(AccountChange::RemoveAcls(acls)).await
+    }
+
+    async fn change_acls(&self, change: AccountChange) -> Result<Response, Problem> {
+        if !self.broker.change_accounts(change).await? {
+            self.broker.catch_up_accounts().await?;
+        }
+        Ok(response::json(StatusCode::OK, &self.broker.list_users()?))
+    }
+
     /// `PUT /v1/access/tokens/{token}`
     pub async fn put_token(&self, name: &Name, body: &[u8]) -> Result<Response, Problem> {
-        let TokenDefinition { sha256, rights, observe, .. } = json::from_slice(body)?;
+        let TokenDefinition { sha256, rights, observe, further_rights, .. } = json::from_slice(body)?;
+        self.check_own_secret(name, &sha256.0)?;
+        if !further_rights.is_empty() {
+            let first =
+                rights.verbs.iter().map(|verb| Right::from(*verb)).chain(observe.then_some(Right::Observe));
+            let all = RightsChange { add: further_rights, ..RightsChange::default() }
+                .apply(rights_for(first, &rights.topics));
+            let secret = TokenSecret { sha256: sha256.0, expires_at_ms: rights.expires_at_ms };
+            return self.change_access(AccountChange::PutToken(name.clone(), secret, all)).await;
+        }
         let change = AccessChange::PutToken { name: name.clone(), token: PutToken { sha256, rights }.into() };
         self.change_access(AccountChange::Rules {
             change,
@@ -47,6 +118,45 @@ impl AdminService<'_> {
             observing_grants: BTreeSet::new(),
         })
         .await
+    }
+
+    /// `PATCH /v1/access/tokens/{token}`
+    pub async fn alter_token(&self, name: &Name, body: &[u8]) -> Result<Response, Problem> {
+        let TokenPatch { rights, remove, add, .. } = json::from_slice(body)?;
+        self.check_changeable(name).await?;
+        let meta = self.broker.handle.meta();
+        let before = meta.accounts.rights_of(&meta.access, name);
+        let mut change = RightsChange { replace: rights, remove, ..RightsChange::default() };
+        for (right, kept) in change.apply(before.clone()) {
+            for removed in change.remove.get(&right).into_iter().flatten() {
+                if let Some(wider) = kept.iter().find(|kept| kept.includes(removed)) {
+                    let right = right.as_str();
+                    return Err(Problem::invalid(format!(
+                        "token {name} has {right} on {wider}, which includes {removed}; remove {wider}, and add the topics that it keeps"
+                    )));
+                }
+            }
+        }
+        change.add = add;
+        if change.apply(before).is_empty() {
+            return Err(Problem::invalid(format!(
+                "token {name} would have no rights; to end it, use `hcube token revoke {name}`"
+            )));
+        }
+        self.change_access(AccountChange::AlterToken(name.clone(), change)).await
+    }
+
+    /// A secret identifies one token, so a second token with it could never be used.
+    fn check_own_secret(&self, name: &Name, sha256: &[u8; 32]) -> Result<(), Problem> {
+        let meta = self.broker.handle.meta();
+        let has_it =
+            |other: &&Name| meta.accounts.secrets(&meta.access, other).any(|secret| secret.sha256 == *sha256);
+        match meta.access.tokens.keys().filter(|other| *other != name).find(has_it) {
+            Some(other) => {
+                Err(Problem::invalid(format!("token {other} has this secret; give each token its own")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// `DELETE /v1/access/tokens/{token}`
@@ -57,7 +167,8 @@ impl AdminService<'_> {
     /// `POST /v1/access/tokens/{token}/renew`
     pub async fn renew_token(&self, name: &Name, body: &[u8]) -> Result<Response, Problem> {
         let RenewToken { sha256, expires_at_ms } = json::from_slice(body)?;
-        self.check_renewable(name).await?;
+        self.check_changeable(name).await?;
+        self.check_own_secret(name, &sha256.0)?;
         let secret = TokenSecret { sha256: sha256.0, expires_at_ms };
         self.change_access(AccountChange::RenewToken {
             name: name.clone(),
@@ -69,11 +180,11 @@ impl AdminService<'_> {
 
     /// `POST /v1/access/tokens/{token}/retire`
     pub async fn retire_secrets(&self, name: &Name) -> Result<Response, Problem> {
-        self.check_renewable(name).await?;
+        self.check_changeable(name).await?;
         self.change_access(AccountChange::RetireSecrets(name.clone())).await
     }
 
-    async fn check_renewable(&self, name: &Name) -> Result<(), Problem> {
+    async fn check_changeable(&self, name: &Name) -> Result<(), Problem> {
         self.broker.catch_up_accounts().await?;
         match self.broker.handle.meta().access.tokens.get(name) {
             None => {
@@ -93,16 +204,13 @@ impl AdminService<'_> {
         if password.as_deref() == Some("") {
             return Err(Problem::invalid("the password is empty; to delete the user, send null"));
         }
+        let meta = self.broker.handle.meta();
         let changes = ScramMechanism::VALUES.iter().map(|&mechanism| {
-            let salt = [(); SALT_BYTES].map(|()| SALT_ALPHABET[rand::random_range(..SALT_ALPHABET.len())]);
-            let iterations = *ScramCredential::ITERATIONS.start();
-            let salted = password
-                .as_ref()
-                .map(|password| scram::salted_password(mechanism, password, &salt, iterations));
+            let stored = meta.accounts.users.get(&user).and_then(|user| user.credentials.get(&mechanism));
             (
                 user.clone(),
                 mechanism,
-                salted.map(|salted| scram::credential(mechanism, &salted, &salt, iterations)),
+                password.as_ref().map(|password| credential(mechanism, password, stored)),
             )
         });
         let response = self.change_access(AccountChange::SetPasswords(changes.collect())).await?;
@@ -120,6 +228,13 @@ impl AdminService<'_> {
             (_, Ok(identity)) => AccessChange::Unblock { identity }.into(),
             (Err(user), Err(other)) => return Err(Problem::invalid(format!("identity: {other}; {user}"))),
         };
+        if is_blocked && check_exists(&self.broker.handle.meta(), &identity).is_err() {
+            // It may have been created through another peer a moment ago.
+            if self.broker.handle.meta().feature_level >= feature::ACCOUNTS {
+                self.broker.catch_up_accounts().await?;
+            }
+            check_exists(&self.broker.handle.meta(), &identity)?;
+        }
         let mut response = self.change_access(change).await?;
         response.extensions_mut().insert(ChangedName(identity));
         Ok(response)
@@ -129,4 +244,47 @@ impl AdminService<'_> {
         self.broker.change_accounts(change).await?;
         Ok(self.access_rules())
     }
+}
+
+/// Refuses a mistyped token or user. Other identities are not stored, and neither are users with certificates.
+fn check_exists(meta: &Meta, identity: &str) -> Result<(), Problem> {
+    let detail = match identity.parse() {
+        Ok(Principal::Client(who @ Identity::Token { .. })) if meta.access.is_blocked(&who) => return Ok(()),
+        Ok(Principal::Client(Identity::Token { name })) if !meta.access.tokens.contains_key(&name) => {
+            format!("there is no token {name}; see `hcube token list`")
+        }
+        Ok(Principal::User(user)) => {
+            let accounts = &meta.accounts;
+            let needs_no_password = user.name().contains('=') || user == UserName::anonymous();
+            let is_stored = accounts.users.contains_key(&user) || accounts.blocked_users.contains(&user);
+            if needs_no_password || is_stored || accounts.acls.iter().any(|acl| acl.principal == identity) {
+                return Ok(());
+            }
+            format!("there is no {user}; see `hcube user list`")
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::new(Code::NotFound, detail).with("identity", identity))
+}
+
+/// The credential of a password. The same password keeps its stored credential.
+fn credential(
+    mechanism: ScramMechanism,
+    password: &str,
+    stored: Option<&ScramCredential>,
+) -> ScramCredential {
+    let derive = |salt: &[u8], iterations| {
+        scram::credential(
+            mechanism,
+            &scram::salted_password(mechanism, password, salt, iterations),
+            salt,
+            iterations,
+        )
+    };
+    stored.filter(|stored| derive(&stored.salt, stored.iterations) == **stored).cloned().unwrap_or_else(
+        || {
+            let salt = [(); SALT_BYTES].map(|()| SALT_ALPHABET[rand::random_range(..SALT_ALPHABET.len())]);
+            derive(&salt, *ScramCredential::ITERATIONS.start())
+        },
+    )
 }

@@ -4,8 +4,8 @@ use hcube_api::access::{AccessDecision, AccessRules};
 use hcube_api::accounts::{AccessDetails, AccessStatus, RightQuery, UserAcl, UserList};
 use hcube_api::{Code, Problem};
 use hcube_core::access::{AccessAction, AccountChange, AclPattern, Principal, Resource};
+use hcube_core::limits;
 use hcube_core::topic::Name;
-use hcube_core::{feature, limits};
 
 use super::caller::Caller;
 use super::token_use::secrets;
@@ -38,8 +38,8 @@ impl BrokerClient {
             {
                 self.request(change).await
             }
-            _ if self.handle.meta().feature_level < feature::ACCOUNTS => {
-                Err(needs_level("a user, a renewal or the right to observe", feature::ACCOUNTS))
+            change if self.handle.meta().feature_level < change.level() => {
+                Err(needs_level("this change of the access rules", change.level()))
             }
             change => self.request(Box::new(change)).await,
         };
@@ -71,6 +71,7 @@ impl BrokerClient {
         let mut details = AccessDetails::from(AccessRules::from(&*meta.access));
         details.observing_grants.clone_from(&meta.accounts.observing_grants);
         details.observing_tokens.clone_from(&meta.accounts.observing_tokens);
+        details.token_rights.clone_from(&meta.accounts.token_rights);
         details.secrets = secrets(&meta, None);
         details.blocked_users = meta.accounts.blocked_users.iter().map(ToString::to_string).collect();
         details
@@ -88,6 +89,11 @@ impl BrokerClient {
         status.secrets.retain(|secret| {
             status.inspects || status.identity.strip_prefix("token:") == Some(&secret.token)
         });
+        let own = status.identity.strip_prefix("token:");
+        let tokens = meta.access.tokens.keys().filter(|name| status.inspects || own == Some(name.as_str()));
+        status
+            .token_rights
+            .extend(tokens.map(|name| (name.clone(), meta.accounts.rights_of(&meta.access, name))));
         status
     }
 

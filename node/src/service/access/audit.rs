@@ -15,6 +15,8 @@ const REFUSALS_MAX: u32 = 20;
 const REFUSALS_INTERVAL: Duration = Duration::from_secs(1);
 /// Names in a path have at most 255 characters each.
 const PATH_CHARS_MAX: usize = 600;
+/// Room for the values of a change, such as a hundred ACLs.
+const VALUES_CHARS_MAX: usize = 16_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
@@ -47,7 +49,7 @@ pub(crate) struct AuditedRequest<'r> {
     /// Address of the client, or of a proxy before it.
     pub client: IpAddr,
     pub status: u16,
-    /// Why it was refused, or what it has changed if the path does not tell.
+    /// Why it was refused, or the values of its change.
     pub detail: &'r str,
 }
 
@@ -63,7 +65,9 @@ impl AuditLog {
         };
         let identity = caller.map(Caller::name);
         let path: String = request.path.chars().take(PATH_CHARS_MAX).collect();
-        let detail: String = request.detail.chars().take(PATH_CHARS_MAX).collect();
+        let detail_max =
+            if request.outcome == AuditOutcome::Changed { VALUES_CHARS_MAX } else { PATH_CHARS_MAX };
+        let detail: String = request.detail.chars().take(detail_max).collect();
         tracing::info!(
             target: "audit",
             identity = identity.as_deref().unwrap_or("unknown"),

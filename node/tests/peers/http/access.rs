@@ -64,6 +64,7 @@ fn required(endpoint: &Route) -> Required {
         Op::Publish | Op::SetKey | Op::DeleteKey => Required::Publish,
         Op::Pull
         | Op::PutGroup
+        | Op::AlterGroup
         | Op::DeleteGroup
         | Op::PullGroup
         | Op::AcknowledgeGroup
@@ -107,6 +108,10 @@ fn required(endpoint: &Route) -> Required {
         | Op::PutToken
         | Op::RemoveToken
         | Op::RenewToken
+        | Op::AlterToken
+        | Op::AlterQuotas
+        | Op::CreateAcls
+        | Op::DeleteAcls
         | Op::RetireSecrets
         | Op::ListAccounts
         | Op::SetPassword
@@ -262,7 +267,7 @@ fn request(cube: &TestHypercube, vertex: usize, endpoint: &Route, token: Option<
         OperationId::RegisterPublisher => r#"{"name":"s"}"#,
         OperationId::RetryDead | OperationId::DiscardDead => r#"{"all":true}"#,
         OperationId::TakeCut => r#"{"topics":["shop.orders"]}"#,
-        OperationId::AcknowledgeGroup => "{}",
+        OperationId::AcknowledgeGroup | OperationId::AlterGroup => "{}",
         OperationId::ResetGroup | OperationId::ResetKafkaGroup => r#"{"to":"latest"}"#,
         OperationId::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
         OperationId::Publish => "hello",

@@ -16,7 +16,7 @@ fn request_body(endpoint: &Route) -> &'static str {
         Op::RetryDead | Op::DiscardDead => r#"{"all":true}"#,
         Op::TakeCut => r#"{"topics":["t"]}"#,
         Op::AbortTransaction => r#"{"id":"x"}"#,
-        Op::AcknowledgeGroup => "{}",
+        Op::AcknowledgeGroup | Op::AlterGroup => "{}",
         Op::ResetGroup | Op::ResetKafkaGroup => r#"{"to":"latest"}"#,
         Op::StoreKafkaCommits => r#"{"name":"stored","commits":[{"partition":0,"offset":0}]}"#,
         Op::Publish => "hello",

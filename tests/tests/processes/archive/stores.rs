@@ -33,6 +33,8 @@ fn publishing_outlasts_a_store_that_refuses_or_hangs_and_is_restored() {
         &format!("--archive s3://archive/other {endpoint} --credentials {}", empty.path().display()),
     )
     .expect_code(1);
+    let again = hcube(&old, "archive enable s3://archive/prod --window 5s --no-wait -o json").json();
+    assert!(again["store"]["endpoint"].is_string(), "{again}");
     old.create_topic("t", 4);
     let ((), acked) = load::during(&old.endpoints(), "t", 4, 2, |progress| {
         fs::write(&secret_file, WRONG_SECRET).unwrap();

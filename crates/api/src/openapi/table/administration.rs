@@ -8,8 +8,10 @@ use super::super::endpoint::{
 use super::super::operation::OperationId;
 use super::{BODY, ROUTING, in_path, in_topic, json_body, json_response, parameter, problems, row};
 use crate::accounts::{
-    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, UserList,
+    AccessDetails, BlockTarget, PolicyDefinition, RenewToken, SetPassword, TokenDefinition, TokenPatch,
+    UserList,
 };
+use crate::acls::AclList;
 use crate::admin::{
     AddMember, Bootstrap, Bootstrapped, ClusterRef, JoinServer, MemberStatus, Members, PatchCluster,
     PeerIdentity, ReadReplicas, Recovered, Removed, ScrubStatus, ServerSecrets, SetReadReplicas, SkipLost,
@@ -20,6 +22,7 @@ use crate::cluster::Rebalance;
 use crate::error::Code;
 use crate::json::UuidSchema;
 use crate::load::{Balancing, SetBalancing};
+use crate::quotas::QuotasPatch;
 use crate::{media, paths};
 
 pub(super) fn rows() -> Vec<Route> {
@@ -338,6 +341,12 @@ fn access() -> Vec<Route> {
     let rules = |doc| response(200, doc, of::<AccessDetails>());
     let change = |further: &[Code]| problems(&[&[Code::DiskFull, Code::LimitReached], further, &ROUTING]);
     let in_token = || in_path("token", "Name of the token.");
+    let acls = |operation, path, summary| Route {
+        request: json_body(of::<AclList>(), false),
+        responses: vec![response(200, "The users and their ACLs after the change.", of::<UserList>())],
+        problems: change(&BODY),
+        ..admin_row(operation, Method::POST, path, summary)
+    };
     vec![
         Route {
             responses: vec![rules("The access rules that this peer applies.")],
@@ -352,7 +361,7 @@ fn access() -> Vec<Route> {
                 OperationId::SetAccessPolicy,
                 Method::PUT,
                 paths::ACCESS,
-                "Replace the admitted namespaces and all grants",
+                "Replace the admitted namespaces, all grants and all quotas",
             )
         },
         Route {
@@ -368,6 +377,28 @@ fn access() -> Vec<Route> {
             problems: change(&[Code::InvalidName]),
             ..admin_row(OperationId::RemoveToken, Method::DELETE, paths::TOKEN, "Revoke a static token")
         },
+        Route {
+            description: "Its secrets stay. Needs feature level 5.",
+            parameters: vec![in_token()],
+            request: json_body(of::<TokenPatch>(), false),
+            responses: vec![rules("The access rules after the change.")],
+            problems: change(&[&BODY[..], &[Code::InvalidName]].concat()),
+            ..admin_row(
+                OperationId::AlterToken,
+                Method::PATCH,
+                paths::TOKEN,
+                "Change the rights of a static token",
+            )
+        },
+        Route {
+            description: "Needs feature level 5. On Kubernetes, use `spec.access.quotas` instead.",
+            request: json_body(of::<QuotasPatch>(), false),
+            responses: vec![rules("The access rules after the change.")],
+            problems: change(&BODY),
+            ..admin_row(OperationId::AlterQuotas, Method::PATCH, paths::QUOTAS, "Change quotas")
+        },
+        acls(OperationId::CreateAcls, paths::ACLS, "Add ACLs"),
+        acls(OperationId::DeleteAcls, paths::DELETE_ACLS, "Remove ACLs"),
         Route {
             parameters: vec![in_token()],
             request: json_body(of::<RenewToken>(), false),

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::error::Code;
 use crate::groups::{
-    DeadMessages, GroupAcks, GroupAcksResponse, GroupDescription, GroupList, GroupMessages, PullGroup,
-    PutGroup, ResetGroup, SelectDead,
+    DeadMessages, GroupAcks, GroupAcksResponse, GroupDescription, GroupList, GroupMessages, GroupPatch,
+    PullGroup, ResetGroup, SelectDead,
 };
 use crate::usage::DeliveryList;
 use crate::{media, paths};
@@ -38,10 +38,14 @@ pub(super) fn rows() -> Vec<Route> {
         },
         Route {
             parameters: group(),
-            request: json_body(of::<PutGroup>(), true),
+            request: json_body(of::<GroupPatch>(), true),
             responses: vec![
                 json_response(201, "The group has been created.", of::<GroupDescription>()),
-                json_response(200, "The group exists, and has these settings now.", of::<GroupDescription>()),
+                json_response(
+                    200,
+                    "The group exists. Only the settings in the request have changed.",
+                    of::<GroupDescription>(),
+                ),
             ],
             problems: problems(&[&NAMED, &[Code::GroupExists], &CHANGE, &BODY, &ROUTING]),
             ..row(
@@ -49,6 +53,23 @@ pub(super) fn rows() -> Vec<Route> {
                 Method::PUT,
                 paths::GROUP,
                 "Create a consumer group, or change its settings",
+            )
+        },
+        Route {
+            parameters: group(),
+            request: json_body(of::<GroupPatch>(), false),
+            responses: described("The group after the change."),
+            problems: problems(&[
+                &NAMED,
+                &[Code::GroupExists, Code::DiskFull, Code::LimitReached],
+                &BODY,
+                &ROUTING,
+            ]),
+            ..row(
+                OperationId::AlterGroup,
+                Method::PATCH,
+                paths::GROUP,
+                "Change settings of an existing consumer group",
             )
         },
         Route {

@@ -155,7 +155,7 @@ impl Request {
                 Isolation::Settled => feature::CUTS,
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
-            Self::ChangeAccounts(_) => feature::ACCOUNTS,
+            Self::ChangeAccounts(change) => change.level(),
             Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,

@@ -1,12 +1,15 @@
 //! Encoding of accounts and their changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::sync::Arc;
 
 use super::{AccountChange, Accounts, ScramCredential, ScramMechanism, ScramUser, TokenSecret};
 use crate::access::codec::{read_text, write_text};
-use crate::access::{AccessChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet};
+use crate::access::{
+    AccessChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet, QuotaChange, Right,
+    RightsChange, TopicRights,
+};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::tree::CollectTree as _;
 
@@ -23,7 +26,26 @@ impl Accounts {
     pub(super) fn rule_bytes(&self) -> usize {
         let mut out = Vec::new();
         self.write_rules(&mut out);
+        // Older versions must find the same size for the same rules.
+        if !self.token_rights.is_empty() {
+            self.write_token_rights(&mut out);
+        }
         out.len()
+    }
+
+    /// These rights are a section of their own in a snapshot.
+    pub(crate) fn write_token_rights(&self, out: &mut Vec<u8>) {
+        out.list(self.token_rights.iter(), |out, (name, rights)| {
+            write_text(out, name);
+            write_rights(out, rights);
+        });
+    }
+
+    pub(crate) fn read_token_rights(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        let tokens =
+            reader.list("tokens", |reader| Ok((read_text(reader, "token")?, read_rights(reader)?)))?;
+        self.token_rights = tokens.into_iter().collect_tree();
+        Ok(())
     }
 
     fn write_rules(&self, out: &mut Vec<u8>) {
@@ -69,6 +91,7 @@ impl Accounts {
                 .list("uses", |reader| Ok((read_hash(reader)?, reader.u64("time")?)))?
                 .into_iter()
                 .collect_tree(),
+            token_rights: BTreeMap::new(),
         })
     }
 }
@@ -118,6 +141,27 @@ impl AccountChange {
                 write_text(out, user);
                 out.flag(*is_blocked);
             }
+            Self::PutToken(name, secret, rights) => {
+                out.u8(9);
+                write_text(out, name);
+                write_secret(out, secret);
+                write_rights(out, rights);
+            }
+            Self::AlterToken(name, RightsChange { replace, remove, add }) => {
+                out.u8(10);
+                write_text(out, name);
+                out.option(replace.as_ref(), write_rights);
+                write_rights(out, remove);
+                write_rights(out, add);
+            }
+            Self::AlterQuotas(default, tenants) => {
+                out.u8(11);
+                write_quota_change(out, default);
+                out.list(tenants.iter(), |out, (tenant, change)| {
+                    out.text(tenant);
+                    write_quota_change(out, change);
+                });
+            }
         }
     }
 
@@ -145,6 +189,19 @@ impl AccountChange {
             6 => Self::AddAcls(reader.list("ACLs", read_acl)?),
             7 => Self::RemoveAcls(reader.list("ACLs", read_acl)?),
             8 => Self::SetBlocked(read_text(reader, "user")?, reader.flag("block")?),
+            9 => Self::PutToken(read_text(reader, "token")?, read_secret(reader)?, read_rights(reader)?),
+            10 => Self::AlterToken(
+                read_text(reader, "token")?,
+                RightsChange {
+                    replace: reader.option("rights", read_rights)?,
+                    remove: read_rights(reader)?,
+                    add: read_rights(reader)?,
+                },
+            ),
+            11 => Self::AlterQuotas(
+                read_quota_change(reader)?,
+                reader.list("quotas", |reader| Ok((reader.text("tenant")?, read_quota_change(reader)?)))?,
+            ),
             tag => return Err(DecodeError::Unknown { what: "account change", value: tag.into() }),
         })
     }
@@ -160,6 +217,40 @@ impl AccountChange {
 
 fn read_set<T: FromStr + Ord>(reader: &mut Reader, what: &'static str) -> Result<BTreeSet<T>, DecodeError> {
     Ok(reader.list(what, |reader| read_text::<T>(reader, what))?.into_iter().collect_tree())
+}
+
+/// A right is its index in [`Right::ALL`].
+fn write_rights(out: &mut Vec<u8>, rights: &TopicRights) {
+    out.list(rights.iter(), |out, (right, topics)| {
+        out.u8(*right as u8);
+        out.list(topics.iter(), write_text);
+    });
+}
+
+fn read_rights(reader: &mut Reader) -> Result<TopicRights, DecodeError> {
+    let rights = reader.list("rights", |reader| {
+        let right = read_code(reader, "right", |code| Right::ALL.get(usize::try_from(code).ok()?).copied())?;
+        Ok((right, read_set(reader, "topic pattern")?))
+    })?;
+    Ok(rights.into_iter().collect_tree())
+}
+
+fn write_quota_change(out: &mut Vec<u8>, change: &QuotaChange) {
+    for limit in [change.topics, change.partitions, change.requests_per_second] {
+        out.option(limit, |out, limit| out.option(limit, |out, limit| out.u32(limit)));
+    }
+    out.option(change.publish_bytes_per_second, |out, limit| out.option(limit, |out, limit| out.u64(limit)));
+}
+
+fn read_quota_change(reader: &mut Reader) -> Result<QuotaChange, DecodeError> {
+    let count = |reader: &mut Reader| reader.option("quota", |reader| reader.u32("quota"));
+    Ok(QuotaChange {
+        topics: reader.option("quota", count)?,
+        partitions: reader.option("quota", count)?,
+        requests_per_second: reader.option("quota", count)?,
+        publish_bytes_per_second: reader
+            .option("quota", |reader| reader.option("quota", |reader| reader.u64("quota")))?,
+    })
 }
 
 fn read_code<T>(

@@ -22,9 +22,12 @@ impl Rules {
         change.write(&mut bytes);
         let version = self.accounts.apply(&mut self.access, change.clone());
         self.accounts.write(&mut bytes);
+        self.accounts.write_token_rights(&mut bytes);
         let mut reader = Reader::new(bytes.into());
         assert_eq!(AccountChange::read(&mut reader), Ok(change));
-        assert_eq!(Accounts::read(&mut reader).as_ref(), Ok(&*self.accounts));
+        let mut read = Accounts::read(&mut reader).unwrap();
+        read.read_token_rights(&mut reader).unwrap();
+        assert_eq!(read, *self.accounts);
         version
     }
 
@@ -191,4 +194,91 @@ proptest! {
     fn principals_keep_their_text(text in "(User:|token:|shop/|https://a#)?.{0,6}") {
         prop_assert!(text.parse::<Principal>().ok().is_none_or(|principal| principal.to_string() == text));
     }
+}
+
+fn any_rights() -> impl Strategy<Value = TopicRights> {
+    let topics = prop::collection::btree_set(select(["a", "ab", "a*", "b", "*"].map(parsed).to_vec()), 1..3);
+    prop::collection::btree_map(select(Right::ALL.to_vec()), topics, 0..4)
+}
+
+proptest! {
+    #[test]
+    fn a_token_has_exactly_the_topics_of_each_right(first in any_rights(), remove in any_rights(), add in any_rights()) {
+        let mut rules = Rules::default();
+        let name: Name = parsed("svc");
+        let secret = TokenSecret { sha256: [7; 32], expires_at_ms: Some(9) };
+        rules.apply(AccountChange::PutToken(name.clone(), secret, first.clone())).unwrap();
+        let change = RightsChange { replace: None, remove, add };
+        let expected = change.apply(first);
+        let alter = AccountChange::AlterToken(name.clone(), change);
+        let version = rules.apply(alter.clone());
+        prop_assert_eq!(rules.apply(alter), version);
+        prop_assert_eq!(&rules.accounts.rights_of(&rules.access, &name), &expected);
+        prop_assert_eq!(rules.accounts.secrets(&rules.access, &name).collect::<Vec<_>>(), [secret]);
+        use AccessAction as A;
+        for topic in ["a", "ab", "b", "c"].map(parsed::<Name>) {
+            let has = |right| expected.get(&right).into_iter().flatten().any(|pattern| pattern.matches(&topic));
+            let allows = |action| rules.allows("token:svc", action, Resource::Topic(TargetTopic { name: &topic, owner: None }));
+            prop_assert_eq!([A::Write, A::Read, A::Create, A::Delete, A::Observe].map(allows), Right::ALL.map(has));
+            prop_assert_eq!(allows(A::Describe), Right::ALL.into_iter().any(has));
+        }
+        for (action, right) in [(A::Assign, Right::Subscribe), (A::Observe, Right::Observe)] {
+            prop_assert_eq!(rules.allows("token:svc", action, Resource::Cluster), expected.contains_key(&right));
+        }
+        rules.apply(AccessChange::RemoveToken { name }).unwrap();
+        prop_assert_eq!(&*rules.accounts, &Accounts::default());
+    }
+}
+
+#[test]
+fn a_change_of_one_quota_leaves_the_others() {
+    let mut rules = Rules::default();
+    let keep = QuotaChange::default();
+    let set = |change| AccountChange::AlterQuotas(keep, vec![("shop".into(), change)]);
+    rules
+        .apply(AccountChange::AlterQuotas(QuotaChange { partitions: Some(Some(9)), ..keep }, Vec::new()))
+        .unwrap();
+    rules.apply(set(QuotaChange { topics: Some(Some(2)), ..keep })).unwrap();
+    let rate = set(QuotaChange { publish_bytes_per_second: Some(Some(5)), ..keep });
+    assert_eq!([rules.apply(rate.clone()), rules.apply(rate)], [Ok(3); 2]);
+    let expected = Quota {
+        topics: Some(2),
+        partitions: Some(9),
+        requests_per_second: None,
+        publish_bytes_per_second: Some(5),
+    };
+    assert_eq!(rules.access.quotas.of("shop"), expected);
+    rules
+        .apply(set(QuotaChange { topics: Some(None), publish_bytes_per_second: Some(None), ..keep }))
+        .unwrap();
+    assert!(rules.access.quotas.tenants.is_empty());
+}
+
+#[test]
+fn changes_of_level_5_keep_their_bytes() {
+    let rights = rights_for([Right::Subscribe], &[parsed("a*")]);
+    let quota =
+        QuotaChange { topics: Some(None), publish_bytes_per_second: Some(Some(5)), ..QuotaChange::default() };
+    let changes = [
+        AccountChange::PutToken(
+            parsed("t"),
+            TokenSecret { sha256: [0; 32], expires_at_ms: None },
+            rights.clone(),
+        ),
+        AccountChange::AlterToken(parsed("t"), RightsChange { add: rights, ..RightsChange::default() }),
+        AccountChange::AlterQuotas(quota, Vec::new()),
+    ];
+    let encoded = changes.map(|change| {
+        assert_eq!(change.level(), 5);
+        let mut bytes = Vec::new();
+        change.write(&mut bytes);
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+    });
+    let rights = "01000000 01 01000000 02000000612a";
+    let expected = [
+        format!("09 0100000074 {} 00 {rights}", "00".repeat(32)),
+        format!("0a 0100000074 00 00000000 {rights}"),
+        "0b 0100 00 00 01010500000000000000 00000000".to_owned(),
+    ];
+    assert_eq!(encoded, expected.map(|text| text.replace(' ', "")));
 }

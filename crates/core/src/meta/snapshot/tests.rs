@@ -4,7 +4,9 @@ use proptest::prelude::*;
 
 use super::super::{Founder, genesis};
 use super::*;
-use crate::access::{AccessChange, AdmittedNamespaces, Quota, Quotas};
+use crate::access::{
+    AccessChange, AccountChange, AdmittedNamespaces, Quota, Quotas, Right, TokenSecret, rights_for,
+};
 use crate::consumer_group::{GroupOrder, GroupSettings};
 use crate::ids::ConsumerGroupId;
 use crate::limits;
@@ -71,6 +73,19 @@ fn the_bytes_of_the_sections_never_change() {
             assert_eq!(Meta::decode(bytes.into()).is_ok(), level > feature::NEWEST, "an unknown tag");
         }
     }
+}
+
+#[test]
+fn a_snapshot_has_the_topics_of_each_right_of_a_token() {
+    let mut meta = genesis(ClusterId(1), vec![founder(0)], 4, 1).unwrap();
+    meta.feature_level = feature::ACCESS_EDITS;
+    let mut rights = rights_for([Right::Publish], &["a".parse().unwrap()]);
+    rights.extend(rights_for([Right::Subscribe], &["b".parse().unwrap()]));
+    let name: Name = "t".parse().unwrap();
+    let secret = TokenSecret { sha256: [1; 32], expires_at_ms: None };
+    meta.apply(MetaCommand::Accounts(AccountChange::PutToken(name.clone(), secret, rights.clone()))).unwrap();
+    let read = Meta::decode(meta.encode()).unwrap();
+    assert_eq!(read.accounts.rights_of(&read.access, &name), rights);
 }
 
 #[test]
