@@ -17,7 +17,7 @@ use crate::k8s::PortForward;
 pub mod acl;
 pub mod args;
 pub mod quota;
-mod rights;
+pub mod rights;
 pub mod token;
 pub mod user;
 

@@ -558,6 +558,7 @@ mod tests {
             "hcube auth can-i publish a --as stranger",
             "hcube block shop",
             "hcube k8s plan",
+            "hcube k8s grant create g --to a/b --can subscribe --topics a --can publish --topics b",
             "hcube k8s plan --replicas 0",
             "hcube k8s grant create invoices --to billing/invoicer --can read --topics a",
             "hcube k8s grant create invoices --to billing --can publish --topics a",

@@ -300,6 +300,19 @@ impl Args {
     }
 }
 
+/// Whether two names differ only in one place, by up to two characters. Other variables may belong to the command or to Kubernetes.
+fn is_similar(one: &str, other: &str) -> bool {
+    let start = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+    let end = one
+        .bytes()
+        .skip(start)
+        .rev()
+        .zip(other.bytes().skip(start).rev())
+        .take_while(|(one, other)| one == other)
+        .count();
+    one.len().max(other.len()) - start - end <= 2
+}
+
 /// Parses `host:port`. An empty environment variable sets nothing.
 fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
@@ -320,6 +333,15 @@ pub fn main_with(args: &Args, end: Option<oneshot::Receiver<()>>) -> anyhow::Res
     let (config, http) = args.config()?;
     for (setting, needed) in args.ineffective() {
         tracing::warn!("{setting} has no effect without {needed}; set that too, or remove it");
+    }
+    let known = args.shown();
+    for (name, _) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        if let Some(setting) =
+            known.keys().find(|setting| !known.contains_key(&*name) && is_similar(&name, setting))
+        {
+            tracing::warn!("{name} is no setting of a peer, and has no effect; use {setting}");
+        }
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let end = async {
@@ -431,5 +453,23 @@ mod tests {
         let shown = Args::from_arg_matches(&command.get_matches_from(line.split(' '))).unwrap().shown();
         assert_eq!(shown.keys().cloned().collect::<Vec<_>>(), variables);
         assert_eq!([&shown["HCUBE_SHARED_HOSTS"], &shown["HCUBE_NO_CONSOLE"]], ["[fd00::7]:9,a", "true"]);
+    }
+
+    #[test]
+    fn settings_without_an_effect_are_found() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: Args,
+        }
+        let count = |options: &str| {
+            let line = format!("peer --data-dir d --secret-file s --token-file t {options}");
+            <Line as clap::Parser>::parse_from(line.split_whitespace()).args.ineffective().count()
+        };
+        let settings = "--kafka-anonymous --kafka-reauth-ms 5 --announced-address a:1";
+        assert_eq!([count(""), count(settings)], [0, 3]);
+        assert_eq!(count(&format!("{settings} --tls-dir d --kafka-plaintext-port 9092 --shared-host b")), 0);
+        let names = ["HCUBE_HOST", "HCUBE_HSOTS", "HCUBE_PORT", "HCUBE_DIR"];
+        assert_eq!(names.map(|name| is_similar(name, "HCUBE_HOSTS")), [true, true, false, false]);
     }
 }

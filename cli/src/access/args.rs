@@ -83,6 +83,8 @@ pub enum TokenCommand {
 }
 
 const CREATE_EXAMPLES: &str = "\
+Repeat --can and --topics for other rights on other topics.
+
 Examples:
   hcube token create ci --can publish,subscribe --topics 'ci.*'
   hcube token create mailer --can subscribe --topics orders --can publish --topics mails";

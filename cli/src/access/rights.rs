@@ -10,8 +10,7 @@ use crate::args::list::{item, verb};
 
 #[derive(Debug, Clone, Args)]
 pub struct RightsArgs {
-    /// What the holder may do, separated by commas. create includes changing the retention, which deletes messages. Repeat --can
-    /// and --topics for other rights on other topics
+    /// What the holder may do, separated by commas. create includes changing the retention, which deletes messages
     #[arg(long = "can", value_name = "VERBS", value_delimiter = ',', value_parser = verb())]
     verbs: Vec<Right>,
     /// Topics, separated by commas; a name that ends with '*' is a prefix

@@ -107,10 +107,10 @@ impl Administration {
         &self.admins
     }
 
-    /// Says that a rule has no effect yet, if the hypercube has no TLS.
+    /// Says that a rule has no effect, if the hypercube has no TLS.
     pub fn report_open(&self, output: &Output) {
         if !self.admins.has_tls() {
-            output.info("this hypercube has no TLS, so any client may do everything; rights and rates apply with `hcube local up --tls`");
+            output.info("this hypercube has no TLS, so any client may do everything; rights and rates need a new one with TLS, as of `hcube local up --tls`");
         }
     }
 

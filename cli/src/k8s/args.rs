@@ -4,7 +4,9 @@ use clap::parser::ValueSource;
 use clap::{Args, Subcommand};
 use hcube_core::access::{Grantee, Identity, Right, TopicPattern};
 
-use crate::args::list::{item, verb};
+use crate::access::rights::{RightPairs, RightsArgs};
+use crate::args::checked::{Checked, FromRaw};
+use crate::args::list::item;
 
 /// Selects a hypercube on Kubernetes.
 #[derive(Debug, Clone, Default, Args)]
@@ -85,18 +87,15 @@ pub enum KafkaLibrary {
 #[derive(Debug, Subcommand)]
 pub enum GrantCommand {
     /// Create a HypercubeGrant
+    #[command(mut_arg("verbs", |arg| arg.required(true)), mut_arg("topics", |arg| arg.required(true)))]
     Create {
         /// Name of the grant
         name: String,
         /// Who gets the rights: NAMESPACE/SERVICEACCOUNT, NAMESPACE/* or https://ISSUER#SUBJECT, separated by commas
         #[arg(long, required = true, value_name = "WHO", value_delimiter = ',', value_parser = parse_grantee)]
         to: Vec<Grantee>,
-        /// What is allowed: publish, subscribe, create, delete, separated by commas
-        #[arg(long, required = true, value_name = "VERB", value_delimiter = ',', value_parser = verb())]
-        can: Vec<Right>,
-        /// Topics, separated by commas; a `*` at the end stands for any text
-        #[arg(long, required = true, value_name = "TOPIC", value_delimiter = ',', value_parser = item::<TopicPattern>)]
-        topics: Vec<TopicPattern>,
+        #[command(flatten)]
+        rights: Checked<GrantRights>,
     },
     /// List the grants of the namespace, and whether the peers apply them
     #[command(visible_alias = "ls")]
@@ -107,6 +106,23 @@ pub enum GrantCommand {
         #[arg(required = true)]
         names: Vec<String>,
     },
+}
+
+/// A grant gives all of its rights on all of its topics.
+#[derive(Debug, Clone)]
+pub struct GrantRights {
+    pub can: Vec<Right>,
+    pub topics: Vec<TopicPattern>,
+}
+
+impl FromRaw for GrantRights {
+    type Raw = RightsArgs;
+
+    fn from_raw(raw: RightsArgs, matches: &clap::ArgMatches) -> Result<Self, String> {
+        let [(can, topics)] = <[_; 1]>::try_from(RightPairs::from_raw(raw, matches)?.0)
+            .map_err(|_| "a grant has the same rights on all of its topics; create one for each pair of --can and --topics")?;
+        Ok(Self { can, topics })
+    }
 }
 
 /// Refuses numbers, because `-n 5` means five messages or lines in other tools.

@@ -43,7 +43,8 @@ pub async fn run(
     let namespace = &access.namespace;
     let api: Api<HypercubeGrant> = Api::namespaced(access.client.clone(), namespace);
     match command {
-        GrantCommand::Create { name, to, can, topics } => {
+        GrantCommand::Create { name, to, rights } => {
+            let super::args::GrantRights { can, topics } = rights.0;
             let names = choose::find_usable(access, hypercube).await?;
             let spec = HypercubeGrantSpec {
                 hypercube: HypercubeRef {

@@ -45,6 +45,8 @@ impl Machine {
 #[test]
 fn a_token_reads_one_topic_writes_another_and_keeps_its_secret() {
     let machine = Machine::start(&["orders", "jobs", "mails"]);
+    machine.ok("publish orders first");
+    machine.ok("publish jobs first");
     machine.create_token("svc", "--can subscribe --topics orders --can publish --topics jobs");
     let allowed = || {
         let lines = ["pull orders", "pull jobs", "publish orders x", "publish jobs x", "publish mails x"];

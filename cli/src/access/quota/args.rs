@@ -11,7 +11,7 @@ use crate::cluster::args::AdminArgs;
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
     /// Change the given limits of a tenant, or their defaults; the others stay
-    #[command(aliases = ["alter", "create", "add", "edit", "update"], after_help = EXAMPLES, group = tenants().required(true))]
+    #[command(aliases = ["alter", "create", "add", "edit", "update"], after_help = EXAMPLES, override_usage = "hcube quota set [OPTIONS] <TENANT|--default>", group = tenants().required(true))]
     Set {
         #[command(flatten)]
         tenant: TenantArgs,

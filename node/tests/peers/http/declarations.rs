@@ -65,8 +65,7 @@ async fn repeated_access_rules_keep_their_version() {
     let cube = TestHypercube::new(1).await;
     let rights = json!({"verbs": ["publish"], "topics": ["a"]});
     let acl = json!({"principal": "User:ada", "permission": "allow", "operation": "Read", "resource": "topic", "name": "a"});
-    let mut before = 0;
-    for (method, path, body) in [
+    let changes = [
         (
             Method::PUT,
             "/tokens/svc",
@@ -79,17 +78,17 @@ async fn repeated_access_rules_keep_their_version() {
         (Method::POST, "/acls", json!({"acls": [acl]})),
         (Method::POST, "/acls/delete", json!({"acls": [acl]})),
         (Method::POST, "/block", json!({"identity": "User:ada"})),
-    ] {
+    ];
+    for (version, (method, path, body)) in (1..).zip(changes) {
         for _ in 0..2 {
             let changed = admin(&cube, method.clone(), path, &body).await;
             assert_eq!(changed.status, 200, "{path}: {}", changed.text());
             assert_eq!(
                 send(cube.admin(0, Method::GET, "/v1/access")).await.json()["version"],
-                before + 1,
+                version,
                 "{path}"
             );
         }
-        before += 1;
     }
     let status = send(cube.get(0, "/v1/access/status")).await.json();
     assert_eq!(status["token_rights"], json!({"svc": {"publish": ["c"], "subscribe": ["b"]}}));
