@@ -1,6 +1,6 @@
 //! Refuses the parts of a request that its operation would ignore: queries, bodies, conditions and headers of hcube.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
 use hcube_api::openapi::{OperationId, ParameterLocation, routes};
@@ -40,19 +40,35 @@ static INPUTS: LazyLock<HashMap<OperationId, (bool, bool)>> = LazyLock::new(|| {
     inputs.collect()
 });
 
+/// The names in the queries of all operations.
+static PARAMETERS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+    let parameters = routes().into_iter().flat_map(|route| route.parameters);
+    parameters
+        .filter(|parameter| parameter.location == ParameterLocation::Query)
+        .map(|parameter| parameter.name)
+        .collect()
+});
+
 /// Checks a request. An operation with parameters checks its query itself.
 ///
 /// # Errors
 /// `invalid-argument`.
 pub(super) fn check(operation: OperationId, parts: &Parts) -> Result<(), Problem> {
     let (has_query, has_body) = INPUTS[&operation];
-    if let Some(query) = parts.uri.query().filter(|query| !has_query && !query.is_empty()) {
+    let is_change = !parts.method.is_safe();
+    // Programs add parameters such as `_=17` to reads, to pass caches. Only those of other operations look like a filter.
+    let matters = |pair: &&str| {
+        !pair.is_empty()
+            && (is_change || pair.split('=').next().is_some_and(|name| PARAMETERS.contains(name)))
+    };
+    if let Some(pair) =
+        parts.uri.query().filter(|_| !has_query).and_then(|query| query.split('&').find(matters))
+    {
         let place = if has_body { "; its fields belong in the body" } else { "" };
         return Err(Problem::invalid(format!(
-            "this endpoint has no parameters, so remove \"?{query:.100}\"{place}"
+            "this endpoint has no parameters, so remove \"{pair:.100}\"{place}"
         )));
     }
-    let is_change = !parts.method.is_safe();
     let length = || parts.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok();
     if is_change && !has_body && length() > Some(EMPTY_BODY_BYTES) {
         return Err(Problem::invalid("this endpoint has no body; remove it"));

@@ -1,6 +1,6 @@
 //! What a request cannot have an effect with is refused, and nothing is done.
 
-use hcube_api::openapi::{Port, routes};
+use hcube_api::openapi::{OperationId, Port, routes};
 use reqwest::Method;
 use serde_json::json;
 
@@ -58,6 +58,7 @@ async fn every_endpoint_refuses_unknown_parameters_and_fields() {
     cube.create("t", 1).await;
     assert_eq!(send(cube.put(0, "/v1/topics/t/groups/g")).await.status, 201);
     super::kafka::commit(&cube, "t", "g", 0).await;
+    let mut accepted = Vec::new();
     // OAuth requires that unknown parameters are ignored.
     for route in routes().iter().filter(|route| !route.operation.is_public() && !route.path.contains("oauth"))
     {
@@ -74,19 +75,22 @@ async fn every_endpoint_refuses_unknown_parameters_and_fields() {
             Port::Client => cube.request(0, route.method.clone(), path),
             Port::Admin => cube.admin(0, route.method.clone(), path),
         };
-        let refused = send(request(&format!("{path}?dry_run=true"))).await;
-        assert!(
-            refused.status == 400 && refused.text().contains("dry_run"),
-            "{} {path}: {}",
-            route.method,
-            refused.text()
-        );
+        let name = if route.method.is_safe() { "sequence" } else { "dry_run" };
+        let refused = send(request(&format!("{path}?{name}=1"))).await;
+        let is_refused = refused.status == 400 && refused.text().contains(name);
+        // Its parser is part of the client, and ignores other parameters since feature level 1.
+        if route.operation != OperationId::DescribeCluster && !is_refused {
+            accepted.push(format!("{} {path}?{name}: {}", route.method, refused.text()));
+        }
         if !route.method.is_safe() && ![KEY, MESSAGES].map(|path| path.replace("lock", "k")).contains(&path) {
             let refused = send(request(&path).body(r#"{"dry_run": true}"#)).await;
             let is_named = route.request.is_none() || refused.text().contains("dry_run");
-            assert!(refused.status == 400 && is_named, "{} {path}: {}", route.method, refused.text());
+            if refused.status != 400 || !is_named {
+                accepted.push(format!("{} {path}: {}", route.method, refused.text()));
+            }
         }
     }
+    assert!(accepted.is_empty(), "{accepted:#?}");
     let grant = json!({"topics": ["t"], "verbs": ["publish"], "to": ["a/b"], "dry_run": true});
     let store = json!({"url": format!("file://{}/archive", cube.dir.path().display()), "dry_run": true});
     for (path, body) in [
@@ -96,5 +100,5 @@ async fn every_endpoint_refuses_unknown_parameters_and_fields() {
         let refused = send(cube.admin(0, Method::PUT, path).body(body.to_string())).await;
         assert!(refused.status == 400 && refused.text().contains("dry_run"), "{path}: {}", refused.text());
     }
-    assert_eq!(send(cube.get(0, "/v1/topics/t/groups/g")).await.status, 200);
+    assert_eq!(send(cube.get(0, "/v1/topics/t/groups/g?_=17")).await.status, 200);
 }
