@@ -273,6 +273,19 @@ impl Args {
         settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// The settings that have no effect, each with the one that it needs. A refusal would stop the upgrade of a peer that has them.
+    fn ineffective(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let has_plaintext = self.kafka_plaintext_port.as_ref().is_some_and(|port| !port.trim().is_empty());
+        let is_announced = self.announced_address.as_ref().is_some_and(|address| !address.host().is_empty());
+        let is_shared = self.shared_host.iter().any(|address| !address.host().is_empty());
+        let settings = [
+            ("HCUBE_KAFKA_ANONYMOUS", "HCUBE_KAFKA_PLAINTEXT_PORT", self.kafka_anonymous && !has_plaintext),
+            ("HCUBE_KAFKA_REAUTH_MS", "HCUBE_TLS_DIR", self.kafka_reauth_ms > 0 && self.tls_dir.is_none()),
+            ("HCUBE_ANNOUNCED_ADDRESS", "HCUBE_SHARED_HOSTS", is_announced && !is_shared),
+        ];
+        settings.into_iter().filter_map(|(setting, needed, lacks)| lacks.then_some((setting, needed)))
+    }
+
     /// Without TLS, clients are not authenticated. That is only safe if they are on this machine.
     fn check_exposure(&self) -> anyhow::Result<()> {
         let exposed = [self.client_listen, self.admin_listen, self.peer_listen];
@@ -285,6 +298,19 @@ impl Args {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether two names differ only in one place, by up to two characters. Other variables may belong to the command or to Kubernetes.
+fn is_similar(one: &str, other: &str) -> bool {
+    let start = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+    let end = one
+        .bytes()
+        .skip(start)
+        .rev()
+        .zip(other.bytes().skip(start).rev())
+        .take_while(|(one, other)| one == other)
+        .count();
+    one.len().max(other.len()) - start - end <= 2
 }
 
 /// Parses `host:port`. An empty environment variable sets nothing.
@@ -305,6 +331,18 @@ fn address(text: &str) -> Result<String, String> {
 pub fn main_with(args: &Args, end: Option<oneshot::Receiver<()>>) -> anyhow::Result<()> {
     hcube_process::init_logging(args.log_json);
     let (config, http) = args.config()?;
+    for (setting, needed) in args.ineffective() {
+        tracing::warn!("{setting} has no effect without {needed}; set that too, or remove it");
+    }
+    let known = args.shown();
+    for (name, _) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        if let Some(setting) =
+            known.keys().find(|setting| !known.contains_key(&*name) && is_similar(&name, setting))
+        {
+            tracing::warn!("{name} is no setting of a peer, and has no effect; use {setting}");
+        }
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let end = async {
         match end {
@@ -415,5 +453,23 @@ mod tests {
         let shown = Args::from_arg_matches(&command.get_matches_from(line.split(' '))).unwrap().shown();
         assert_eq!(shown.keys().cloned().collect::<Vec<_>>(), variables);
         assert_eq!([&shown["HCUBE_SHARED_HOSTS"], &shown["HCUBE_NO_CONSOLE"]], ["[fd00::7]:9,a", "true"]);
+    }
+
+    #[test]
+    fn settings_without_an_effect_are_found() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: Args,
+        }
+        let count = |options: &str| {
+            let line = format!("peer --data-dir d --secret-file s --token-file t {options}");
+            <Line as clap::Parser>::parse_from(line.split_whitespace()).args.ineffective().count()
+        };
+        let settings = "--kafka-anonymous --kafka-reauth-ms 5 --announced-address a:1";
+        assert_eq!([count(""), count(settings)], [0, 3]);
+        assert_eq!(count(&format!("{settings} --tls-dir d --kafka-plaintext-port 9092 --shared-host b")), 0);
+        let names = ["HCUBE_HOST", "HCUBE_HSOTS", "HCUBE_PORT", "HCUBE_DIR"];
+        assert_eq!(names.map(|name| is_similar(name, "HCUBE_HOSTS")), [true, true, false, false]);
     }
 }

@@ -93,6 +93,9 @@ pub const SHARED_IDS: u32 = 5;
 /// Users have [`ClientQuotas`](crate::access::ClientQuotas), in the log and the snapshots of the metadata shard.
 pub const CLIENT_QUOTAS: u32 = 5;
 
+/// A static token has other topics for each right. Commands change the rights of a token, and single quotas.
+pub const ACCESS_EDITS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -132,10 +132,10 @@ mod tests {
         meta.feature_level = feature::CLIENT_QUOTAS;
         let command = set(Some("a"), Mutations, Some(2.0));
         let list = b"\x01\0\0\0\x01\x06\0\0\0User:a\x03\x01\0\0\0\0\0\0\0\x40";
-        assert_eq!(command.encode(), [&b"\x0a\x09"[..], list].concat());
+        assert_eq!(command.encode(), [&b"\x0a\x0c"[..], list].concat());
         assert_eq!(MetaCommand::decode(command.encode()).unwrap(), command);
         meta.apply(command.clone()).unwrap();
-        assert!(meta.encode().ends_with(&[&b"\x06\x19\0\0\0"[..], list].concat()));
+        assert!(meta.encode().ends_with(&[&b"\x07\x19\0\0\0"[..], list].concat()));
         let before = meta.clone();
         meta.apply(command).unwrap();
         assert_eq!(meta, before);

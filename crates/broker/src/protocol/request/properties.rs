@@ -1,6 +1,5 @@
 //! How peers treat each request: where it goes, whether it may be repeated, and which feature level it needs.
 
-use hcube_core::access::AccountChange;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::{Change, Meta};
@@ -156,10 +155,7 @@ impl Request {
                 Isolation::Settled => feature::CUTS,
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
-            Self::ChangeAccounts(change) if matches!(**change, AccountChange::SetClientQuotas(_)) => {
-                feature::CLIENT_QUOTAS
-            }
-            Self::ChangeAccounts(_) => feature::ACCOUNTS,
+            Self::ChangeAccounts(change) => change.level(),
             Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,
