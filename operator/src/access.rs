@@ -4,6 +4,7 @@
 
 pub(crate) mod client_config;
 mod grant_status;
+mod ineffective;
 mod missing;
 pub(crate) mod namespaces;
 mod policy;
@@ -91,6 +92,11 @@ pub(crate) async fn update_rules(
         let excluded = namespaces::excluded_subjects(hypercube, &policy.namespaces, &grant.spec);
         if let Some(message) = excluded.filter(|_| *outcome == GrantOutcome::Applied) {
             *outcome = GrantOutcome::Refused("NamespaceNotAllowed", message);
+        }
+        if *outcome == GrantOutcome::Applied
+            && let Some((reason, message)) = ineffective::part(input.spec, &input.names.namespace, grant)
+        {
+            *outcome = GrantOutcome::Ineffective(reason, message);
         }
     }
     for (grant, outcome) in grants.iter().zip(&outcomes) {

@@ -14,6 +14,7 @@ pub mod error;
 pub mod events;
 pub mod execute;
 pub mod health;
+mod ignored;
 pub mod kubernetes;
 pub mod leader_election;
 pub mod metrics;

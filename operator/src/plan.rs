@@ -9,9 +9,10 @@ mod bootstrap;
 mod data_loss;
 mod directories;
 pub(crate) mod feature_level;
+mod memory;
 mod name_resolution;
 mod old_data;
-mod pod_count;
+pub(crate) mod pod_count;
 mod pod_failures;
 mod replacement;
 mod rolling_update;
@@ -27,7 +28,7 @@ use std::collections::BTreeSet;
 use hcube_core::ids::ClusterId;
 use hcube_crd::{Amount, HypercubeSpec, HypercubeStatus};
 
-pub use action::{Notice, PlanAction, Severity};
+pub use action::{Notice, PlanAction, PlanWarning, Severity};
 pub(crate) use name_resolution::NAME_RESOLUTION_FAILED;
 pub(crate) use pod_failures::POD_CREATION_FAILED;
 
@@ -66,6 +67,7 @@ pub struct ReconcilePlan {
     /// Run in this order. A failed action does not stop the next one.
     pub actions: Vec<PlanAction>,
     pub notices: Vec<Notice>,
+    pub warnings: Vec<PlanWarning>,
     /// Pods that cannot run until the user fixes something.
     pub failing: BTreeSet<u16>,
 }
@@ -78,6 +80,7 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
         feature_level: feature_level::template(input),
         actions: Vec::new(),
         notices: Vec::new(),
+        warnings: Vec::new(),
         failing: BTreeSet::new(),
     };
     if let BootstrapPhase::InProgress(cluster) | BootstrapPhase::Done(cluster) = input.phase() {
@@ -101,7 +104,9 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
     volumes::plan(input, &mut plan);
     feature_level::plan(input, &mut plan);
     rolling_update::plan(input, &mut plan);
+    pod_count::report_manual_scaling(input, &mut plan);
     pod_failures::plan(input, &mut plan);
+    memory::report_restarts(input, &mut plan);
     name_resolution::plan(input, &mut plan);
     rollout_progress::plan(input, &mut plan);
     archive::plan(input, &mut plan);
@@ -165,6 +170,10 @@ impl ReconcilePlan {
 
     fn notify(&mut self, severity: Severity, reason: &'static str, message: impl Into<String>) {
         self.notices.push(Notice { severity, reason, message: message.into() });
+    }
+
+    fn warn(&mut self, reason: &'static str, message: String) {
+        self.warnings.push(PlanWarning { reason, message });
     }
 
     fn stall(&mut self, reason: &'static str, message: impl Into<String>) {

@@ -14,7 +14,7 @@ use crate::plan::{Notice, PlanInput, ReconcilePlan, Severity};
 use crate::secrets::{HypercubeSecrets, store};
 use crate::status::BootstrapRecord;
 use crate::topics::orphans;
-use crate::{access, execute, observe, openshift, ownership, plan, status, validate};
+use crate::{access, execute, ignored, observe, openshift, ownership, plan, status, validate};
 
 /// Interval while a Hypercube changes. Changes of its pods trigger a reconcile immediately.
 const ACTIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -108,6 +108,14 @@ async fn reconcile_once(hypercube: &Hypercube, context: &Context) -> Result<Acti
         });
         if execute::changes_pod_template(context, &objects) {
             plan.forget_old_pods();
+        }
+        for warning in &plan.warnings {
+            decisions.warning(warning.reason, warning.message.clone()).await;
+        }
+        let fields = ignored::fields(&hypercube.spec, &objects, secrets.rotation);
+        for message in fields.into_iter().chain(ignored::restore(input, &plan, hypercube.metadata.generation))
+        {
+            decisions.warning(ignored::FIELD_IGNORED, format!("spec.{message}")).await;
         }
         let mut notices = execute::apply_objects(context, input, &plan, &objects, &mut decisions).await;
         notices.extend(

@@ -5,6 +5,8 @@ mod conditions;
 mod patch;
 mod previous_ca;
 
+use std::collections::BTreeMap;
+
 use hcube_api::admin::MemberStatus;
 use hcube_api::cluster::MemberState;
 use hcube_crd::hypercube::{HypercubeMember, HypercubeMemberState, RotationStatus, SlotsStatus};
@@ -16,7 +18,7 @@ pub(crate) use patch::{apply_status, patch, patch_stalled};
 pub(crate) use previous_ca::previous_ca;
 
 use crate::observe::ObservedCluster;
-use crate::plan::{PlanInput, feature_level};
+use crate::plan::{PlanInput, feature_level, pod_count};
 use crate::secrets::HypercubeSecrets;
 
 /// The status fields about the bootstrap. They cannot be derived from the observed state.
@@ -89,7 +91,7 @@ fn storage_size(input: PlanInput<'_>) -> Option<Amount> {
     sizes.filter(|size| size.units().is_some()).max_by_key(|size| size.units()).cloned()
 }
 
-fn members(input: PlanInput<'_>, view: &ObservedCluster) -> Vec<HypercubeMember> {
+pub(crate) fn members(input: PlanInput<'_>, view: &ObservedCluster) -> Vec<HypercubeMember> {
     let convert = |member: &MemberStatus| {
         let vertex = member.vertex.0;
         HypercubeMember {
@@ -102,7 +104,10 @@ fn members(input: PlanInput<'_>, view: &ObservedCluster) -> Vec<HypercubeMember>
             replicas: member.replicas,
         }
     };
-    view.members.members.iter().map(convert).collect()
+    let listed = view.members.members.iter().map(convert);
+    let all = listed.chain(pod_count::unlisted_members(input, view).cloned());
+    let by_vertex: BTreeMap<u16, HypercubeMember> = all.map(|member| (member.vertex, member)).collect();
+    by_vertex.into_values().collect()
 }
 
 fn member_state(input: PlanInput<'_>, member: &MemberStatus) -> HypercubeMemberState {

@@ -12,6 +12,7 @@ mod status;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hcube_api::Code;
 use hcube_crd::conditions::{self, ConditionDraft, READY, RECONCILING, STALLED};
 use hcube_crd::{HypercubeTopic, HypercubeTopicStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -58,6 +59,8 @@ pub fn on_error(topic: Arc<HypercubeTopic>, error: &Error, _: Arc<Context>) -> A
 enum Outcome {
     /// The topic matches its spec.
     Settled,
+    /// The topic matches its spec, and keeps settings that the spec leaves out. Holds the message.
+    KeepsSettings(String),
     /// The operator retries. Holds reason and message.
     Waiting(&'static str, String),
     /// The user has to fix something. Holds reason and message.
@@ -79,7 +82,7 @@ async fn reconcile_once(topic: &HypercubeTopic, context: &Context) -> Result<Act
     next.conditions =
         conditions::merge(&next.conditions, &drafts(&outcome), generation, &crate::context::now());
     patch_status(context, topic, &next).await?;
-    let is_settled = outcome == Outcome::Settled;
+    let is_settled = matches!(outcome, Outcome::Settled | Outcome::KeepsSettings(_));
     Ok(Action::requeue(if is_settled { SETTLED_INTERVAL } else { ACTIVE_INTERVAL }))
 }
 
@@ -108,7 +111,7 @@ async fn reconcile_topic(
     };
     for change in &changes {
         if let Err(error) = context.peers.change_topic(peer, change).await {
-            return Ok(Outcome::Waiting("RequestFailed", error.to_string()));
+            return Ok(failed(&error));
         }
         let existed = next.topic_id.is_some();
         let (reason, note) = plan::describe(change, existed);
@@ -126,21 +129,36 @@ async fn reconcile_topic(
     };
     let (groups, outcome) = match groups::reconcile(topic, context, peer, &reference.topic).await {
         Ok((groups, outcome)) => (Some(groups), outcome),
-        Err(error) => (None, Outcome::Waiting("RequestFailed", error.to_string())),
+        Err(error) => (None, failed(&error)),
     };
     // Without a response, the status keeps them: the topic matches its spec anyway.
     let kafka_groups = context.peers.kafka_groups(peer, &reference.topic).await.ok();
     status::update(next, &live, groups.as_deref(), kafka_groups.as_deref(), crate::context::now());
-    Ok(outcome)
+    Ok(match plan::kept_settings(&topic.spec, &live) {
+        Some(message) if outcome == Outcome::Settled => Outcome::KeepsSettings(message),
+        _ => outcome,
+    })
+}
+
+/// A value that the peers refuse needs the user.
+fn failed(error: &hcube_client::Error) -> Outcome {
+    match error.code() {
+        Some(Code::InvalidArgument) => Outcome::Stalled("InvalidSpec", error.to_string()),
+        _ => Outcome::Waiting("RequestFailed", error.to_string()),
+    }
 }
 
 fn drafts(outcome: &Outcome) -> [ConditionDraft; 3] {
-    match outcome {
-        Outcome::Settled => [
-            ConditionDraft::new(READY, true, "Synced", "the topic matches its spec"),
+    let synced = |message: &str| {
+        [
+            ConditionDraft::new(READY, true, "Synced", message),
             ConditionDraft::new(STALLED, false, "NoProblem", "no problem needs your attention"),
             ConditionDraft::new(RECONCILING, false, "Synced", "the topic matches its spec"),
-        ],
+        ]
+    };
+    match outcome {
+        Outcome::Settled => synced("the topic matches its spec"),
+        Outcome::KeepsSettings(message) => synced(message),
         Outcome::Waiting(reason, message) => [
             ConditionDraft::new(READY, false, reason, message),
             ConditionDraft::new(STALLED, false, "NoProblem", "no problem needs your attention"),

@@ -39,6 +39,8 @@ pub const RETIRED_ANNOTATION: &str = "hcube.dev/retired-node";
 pub const JOINED_ANNOTATION: &str = "hcube.dev/joined";
 /// Annotation of each applied object: a digest of the object.
 pub const DIGEST_ANNOTATION: &str = "hcube.dev/digest";
+/// Annotation of the StatefulSet: the number of pods that the operator has set.
+pub const REPLICAS_ANNOTATION: &str = "hcube.dev/replicas";
 /// Annotation of the pods: number and step of the secret rotation.
 pub const SECRETS_ANNOTATION: &str = "hcube.dev/secrets";
 /// Environment variable of the peers: their maximum feature level.

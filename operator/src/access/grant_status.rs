@@ -11,6 +11,8 @@ use crate::status::apply_status;
 pub(super) enum GrantOutcome {
     /// The peers have the grant.
     Applied,
+    /// The peers have the grant, but a part of it gives no rights. Holds reason and message.
+    Ineffective(&'static str, String),
     /// The operator retries. Holds reason and message.
     Waiting(&'static str, String),
     /// The user has to fix something. Holds reason and message.
@@ -21,6 +23,7 @@ pub(super) enum GrantOutcome {
 pub(super) async fn patch(context: &Context, grant: &HypercubeGrant, outcome: &GrantOutcome) {
     let draft = match outcome {
         GrantOutcome::Applied => ConditionDraft::new(READY, true, "Applied", "the peers apply the grant"),
+        GrantOutcome::Ineffective(reason, message) => ConditionDraft::new(READY, true, reason, message),
         GrantOutcome::Waiting(reason, message) | GrantOutcome::Refused(reason, message) => {
             ConditionDraft::new(READY, false, reason, message)
         }
@@ -37,7 +40,9 @@ pub(super) async fn patch(context: &Context, grant: &HypercubeGrant, outcome: &G
         Err(error) if error.is_conflict() || error.is_not_found() => {}
         Err(error) => tracing::warn!(name = grant.name_any(), %error, "cannot write the status of a grant"),
         Ok(()) => {
-            if let GrantOutcome::Refused(reason, message) = outcome {
+            if let GrantOutcome::Refused(reason, message) | GrantOutcome::Ineffective(reason, message) =
+                outcome
+            {
                 context.events.warning(grant, reason, message.clone()).await;
             }
         }

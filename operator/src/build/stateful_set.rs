@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::{BuildInput, metadata, pod, selector, versioned_labels};
+use crate::names::REPLICAS_ANNOTATION;
 
 /// All pods start in parallel. Kubernetes only replaces pods that the operator deletes (`OnDelete`), so the operator
 /// controls the order of a rolling update and its checks.
@@ -23,6 +24,7 @@ pub(super) fn stateful_set(input: BuildInput<'_>) -> StatefulSet {
     StatefulSet {
         metadata: ObjectMeta {
             labels: Some(versioned_labels(input)),
+            annotations: Some([(REPLICAS_ANNOTATION.to_owned(), input.replicas.to_string())].into()),
             ..metadata(input, names.stateful_set())
         },
         spec: Some(StatefulSetSpec {

@@ -4,13 +4,17 @@ use hcube_core::ids::NodeId;
 use hcube_crd::Amount;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{
-    ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, PodStatus,
+    ContainerState, ContainerStateTerminated, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition,
+    PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
 
 use super::pod_creation::PERSISTENT_SECONDS;
-use super::state::{ObservedClaim, ObservedPod, ObservedStatefulSet, PodFailure};
-use crate::names::{FEATURE_LEVEL_ENV, JOINED_ANNOTATION, RETIRED_ANNOTATION, SECRETS_ANNOTATION};
+use super::state::{OOM_KILLED, ObservedClaim, ObservedPod, ObservedStatefulSet, PodFailure};
+use crate::names::{
+    FEATURE_LEVEL_ENV, JOINED_ANNOTATION, REPLICAS_ANNOTATION, RETIRED_ANNOTATION, SECRETS_ANNOTATION,
+};
 
 /// Waiting reasons of a container that starts normally.
 const STARTING: &[&str] = &["ContainerCreating", "PodInitializing"];
@@ -35,6 +39,7 @@ pub(super) fn observed_stateful_set(object: &StatefulSet) -> Option<ObservedStat
     Some(ObservedStatefulSet {
         uid: object.metadata.uid.clone().unwrap_or_default(),
         replicas: spec.replicas.and_then(|replicas| u16::try_from(replicas).ok()).unwrap_or(1),
+        applied_replicas: object.annotations().get(REPLICAS_ANNOTATION).and_then(|text| text.parse().ok()),
         revision: revision.filter(|revision| !revision.is_empty()),
         storage: claims.and_then(requested_storage)?,
         storage_class: claims.and_then(storage_class),
@@ -59,6 +64,9 @@ pub(crate) fn observed_pod(object: &Pod, zone: String, now: i64) -> ObservedPod 
         terminating: object.metadata.deletion_timestamp.is_some(),
         revision: labels.and_then(|labels| labels.get("controller-revision-hash")).cloned(),
         failure: failure(status, now),
+        memory_restarts: containers(status)
+            .find(|container| termination(container.last_state.as_ref()).is_some_and(is_memory_kill))
+            .map(|container| container.restart_count),
     }
 }
 
@@ -76,7 +84,11 @@ fn failure(status: Option<&PodStatus>, now: i64) -> Option<PodFailure> {
             is_recent: now - since < PERSISTENT_SECONDS,
         });
     }
-    let mut containers = status?.container_statuses.as_ref()?.iter();
+    let mut containers = containers(status);
+    if containers.clone().any(|container| lacks_memory(container, condition(status, "Ready"))) {
+        let message = "killed for its memory".into();
+        return Some(PodFailure { reason: OOM_KILLED.into(), message, is_recent: false });
+    }
     if let Some(message) = containers.clone().find_map(repeated_crash) {
         return Some(PodFailure { reason: CRASH_LOOP.into(), message, is_recent: false });
     }
@@ -89,6 +101,37 @@ fn failure(status: Option<&PodStatus>, now: i64) -> Option<PodFailure> {
     let message = message.unwrap_or_else(|| "the container does not start".into());
     let is_recent = reason == CRASH_LOOP && has_just_ended_well(container, now);
     Some(PodFailure { reason, message, is_recent })
+}
+
+fn containers(status: Option<&PodStatus>) -> impl Iterator<Item = &ContainerStatus> + Clone {
+    status.and_then(|status| status.container_statuses.as_deref()).unwrap_or_default().iter()
+}
+
+fn termination(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
+    state?.terminated.as_ref()
+}
+
+/// With a limit of a few MiB, the runtime is killed before it starts the program, and reports that in its message.
+fn is_memory_kill(ended: &ContainerStateTerminated) -> bool {
+    match ended.reason.as_deref() {
+        Some("StartError") => ended.message.as_ref().is_some_and(|message| message.contains("OOM-killed")),
+        reason => reason == Some(OOM_KILLED),
+    }
+}
+
+/// Whether a container was last ended for its memory, and has not been ready since.
+fn lacks_memory(container: &ContainerStatus, ready: Option<&PodCondition>) -> bool {
+    let state = container.state.as_ref();
+    if let Some(ended) = termination(state) {
+        return is_memory_kill(ended);
+    }
+    let has_other_cause = state
+        .and_then(|state| state.waiting.as_ref()?.reason.as_deref())
+        .is_some_and(|reason| ![CRASH_LOOP, "RunContainerError"].contains(&reason));
+    let started = state.and_then(|state| state.running.as_ref()?.started_at.as_ref());
+    let changed = ready.and_then(|ready| ready.last_transition_time.as_ref());
+    let was_ready = container.ready || started.is_some_and(|started| changed > Some(started));
+    termination(container.last_state.as_ref()).is_some_and(is_memory_kill) && !has_other_cause && !was_ready
 }
 
 /// A peer exits to empty its volume. The kubelet may delay its next start as after a crash.
@@ -130,7 +173,9 @@ pub(super) fn observed_claim(
         requested: requested_storage(object)?,
         capacity: capacity.and_then(|capacity| capacity.get("storage")).map(Amount::from),
         class: storage_class(object),
-        joined: annotations.is_some_and(|annotations| annotations.contains_key(JOINED_ANNOTATION)),
+        // A claim that is created from a snapshot lacks the annotation of its original.
+        joined: has_source
+            || annotations.is_some_and(|annotations| annotations.contains_key(JOINED_ANNOTATION)),
         retired: annotations
             .and_then(|annotations| annotations.get(RETIRED_ANNOTATION))
             .and_then(|node| node.parse().ok())
@@ -253,6 +298,44 @@ mod tests {
     }
 
     #[test]
+    fn a_kill_for_memory_is_a_failure_until_the_pod_is_ready() {
+        let time = |second: u8| format!("2026-01-01T00:00:{second:02}Z");
+        let ended = |reason: &str, message: &str| json!({"terminated": {"exitCode": 137, "reason": reason, "message": message}});
+        let killed = ended(OOM_KILLED, "");
+        let not_started = ended("StartError", "container init was OOM-killed (memory limit too low?)");
+        let waiting = |reason: &str| json!({"waiting": {"reason": reason}});
+        let running = json!({"running": {"startedAt": time(10)}});
+        for (state, before, ready, changed, expected) in [
+            (&killed, &json!({}), false, 5, Some(OOM_KILLED)),
+            (&waiting(CRASH_LOOP), &killed, false, 5, Some(OOM_KILLED)),
+            (&waiting(CRASH_LOOP), &not_started, false, 5, Some(OOM_KILLED)),
+            (&waiting(CRASH_LOOP), &ended("Error", ""), false, 5, Some(CRASH_LOOP)),
+            (&waiting("ImagePullBackOff"), &killed, false, 5, Some("ImagePullBackOff")),
+            (&running, &killed, false, 5, Some(OOM_KILLED)),
+            (&running, &killed, true, 15, None),
+            // It was ready, and is drained now.
+            (&running, &killed, false, 50, None),
+        ] {
+            let status = json!({
+                "conditions": [{
+                    "type": "Ready", "status": if ready { "True" } else { "False" }, "lastTransitionTime": time(changed),
+                }],
+                "containerStatuses": [{
+                    "name": "hcube", "image": "", "imageID": "", "ready": ready, "restartCount": 2,
+                    "state": state, "lastState": before,
+                }],
+            });
+            let pod = pod_with_status(status.clone());
+            assert_eq!(pod.failure.map(|failure| failure.reason).as_deref(), expected, "{status}");
+            assert_eq!(
+                pod.memory_restarts,
+                [&killed, &not_started].contains(&before).then_some(2),
+                "{status}"
+            );
+        }
+    }
+
+    #[test]
     fn delay_after_a_clean_exit_may_solve_itself() {
         for (code, second, is_recent) in [(0, 50, true), (1, 50, false), (0, 0, false)] {
             let time = format!("2026-01-01T00:00:{second:02}Z");
@@ -282,7 +365,8 @@ mod tests {
             });
             let created = serde_json::from_value(time(5)).unwrap();
             let claim = observed_claim(&serde_json::from_value(object.clone()).unwrap(), Some(&created));
-            assert_eq!(claim.unwrap().should_be_empty, expected, "{object}");
+            let claim = claim.unwrap();
+            assert_eq!((claim.should_be_empty, claim.joined), (expected, !source.is_null()), "{object}");
         }
     }
 

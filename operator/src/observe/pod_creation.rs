@@ -115,6 +115,7 @@ mod tests {
         ObservedStatefulSet {
             uid: "set".into(),
             replicas: 3,
+            applied_replicas: None,
             revision: Some(revision.into()),
             storage: Amount::from("1Gi"),
             storage_class: None,

@@ -41,6 +41,8 @@ pub struct ObservedState {
 pub struct ObservedStatefulSet {
     pub uid: String,
     pub replicas: u16,
+    /// The number of pods that the operator has set last. `None` if an older operator has.
+    pub applied_replicas: Option<u16>,
     /// Revision of the pod template, or `None` until Kubernetes has processed the last change.
     pub revision: Option<String>,
     /// Volume size in the claim template.
@@ -66,7 +68,12 @@ pub struct ObservedPod {
     /// Revision of the template that the pod was created from.
     pub revision: Option<String>,
     pub failure: Option<PodFailure>,
+    /// The restart count of its container, if the last restart followed a kill for memory.
+    pub memory_restarts: Option<i32>,
 }
+
+/// The reason of a container that was killed for its memory.
+pub const OOM_KILLED: &str = "OOMKilled";
 
 /// Why a pod does not run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +149,12 @@ impl ObservedState {
     pub fn runs_member(&self, view: &ObservedCluster, ordinal: u16) -> bool {
         let both = self.identity(ordinal).zip(view.member_at(ordinal));
         both.is_some_and(|(identity, member)| identity.incarnation == member.incarnation)
+    }
+
+    /// Whether the view is from a ready pod. Any other peer may not have caught up since its disk returned from a snapshot.
+    pub fn has_ready_reporter(&self, view: &ObservedCluster) -> bool {
+        let ordinal = view.cluster.reported_by.vertex().0;
+        self.is_ready(ordinal) && self.identity(ordinal).is_some_and(|identity| identity.ready != Some(false))
     }
 
     /// Whether a pod is ready and not terminating.

@@ -107,6 +107,13 @@ pub enum Severity {
     Stalled,
 }
 
+/// A problem that needs no condition, because the hypercube works. It becomes an Event of the type Warning.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlanWarning {
+    pub reason: &'static str,
+    pub message: String,
+}
+
 /// A message for the conditions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {

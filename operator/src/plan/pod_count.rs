@@ -1,10 +1,12 @@
 //! Plans the number of pods. A pod is only removed after its peer has left the cluster.
 
+use std::collections::BTreeSet;
+
 use hcube_core::ids::NodeId;
-use hcube_crd::hypercube::WhenScaled;
+use hcube_crd::hypercube::{HypercubeMember, WhenScaled};
 
 use super::directories::{self, Relation};
-use super::{BootstrapPhase, PlanInput};
+use super::{BootstrapPhase, PlanInput, ReconcilePlan};
 use crate::observe::state::{IdentityReply, ObservedCluster};
 
 pub(super) fn replicas(input: PlanInput<'_>) -> u16 {
@@ -22,7 +24,9 @@ pub(super) fn replicas(input: PlanInput<'_>) -> u16 {
             desired.max(input.status.bootstrap_peers.unwrap_or(0)).max(present.unwrap_or(0))
         }
         (BootstrapPhase::Done(_), Some(view)) => {
-            let needed = desired.max(view.peers()).max(possible_members_end(input, view));
+            let possible = possible_members(input, view).last().map_or(0, |(ordinal, _)| ordinal + 1);
+            let kept = present.filter(|_| !input.observed.has_ready_reporter(view)).unwrap_or(0);
+            let needed = desired.max(view.peers()).max(possible).max(kept);
             retired_claim(input, view).map_or(needed, |ordinal| needed.min(ordinal))
         }
         // Without a view the members are unknown, so no pod is removed.
@@ -33,11 +37,46 @@ pub(super) fn replicas(input: PlanInput<'_>) -> u16 {
     }
 }
 
-/// Returns one more than the highest ordinal that may still be a member, although the view does not list it.
-fn possible_members_end(input: PlanInput<'_>, view: &ObservedCluster) -> u16 {
-    let surplus = input.observed.pods.keys().copied().filter(|&ordinal| ordinal >= view.peers());
-    let possible = surplus.filter(|&ordinal| possible_member(input, view, ordinal).is_some());
-    possible.map(|ordinal| ordinal + 1).max().unwrap_or(0)
+/// Reports that others have scaled the StatefulSet. The operator undoes that.
+pub(super) fn report_manual_scaling(input: PlanInput<'_>, plan: &mut ReconcilePlan) {
+    let Some(set) = &input.observed.stateful_set else { return };
+    let Some(applied) = set.applied_replicas.filter(|applied| *applied != set.replicas) else { return };
+    let (name, pods, replication) = (&input.names.name, set.replicas, input.spec.replication_factor);
+    let scale = input.kubectl(&format!("scale hypercube/{name} --replicas={}", pods.max(replication.into())));
+    let advice = match pods {
+        0 => "to stop all pods, set spec.paused first. To change the number of peers".to_owned(),
+        _ if pods < replication.into() => {
+            format!("replicationFactor {replication} needs as many peers. To change their number")
+        }
+        _ => "to change the number of peers".to_owned(),
+    };
+    let message = format!(
+        "StatefulSet {} was scaled from {applied} to {pods}, but the Hypercube decides on its pods; {advice}, use {scale}",
+        input.names.stateful_set()
+    );
+    plan.warn("StatefulSetScaled", message);
+}
+
+/// Returns the ordinals above the view that may still be members, in ascending order and with their nodes.
+pub(super) fn possible_members(input: PlanInput<'_>, view: &ObservedCluster) -> Vec<(u16, NodeId)> {
+    let observed = input.observed;
+    let ordinals: BTreeSet<u16> = observed.pods.keys().chain(observed.claims.keys()).copied().collect();
+    let surplus = ordinals.range(view.peers()..);
+    surplus.filter_map(|&ordinal| Some((ordinal, possible_member(input, view, ordinal)?))).collect()
+}
+
+/// Returns the members of the status that the view lacks, or has a predecessor of, while nothing proves that they have left. The
+/// view of a peer whose disk returned from a snapshot must not erase them.
+pub(crate) fn unlisted_members<'i>(
+    input: PlanInput<'i>,
+    view: &ObservedCluster,
+) -> impl Iterator<Item = &'i HypercubeMember> {
+    input.status.members.iter().filter(move |member| {
+        let (ordinal, node) = (member.vertex, NodeId(member.node_id));
+        view.member_at(ordinal).is_none_or(|listed| listed.node_id < node)
+            && input.observed.claims.contains_key(&ordinal)
+            && possible_member(input, view, ordinal) == Some(node)
+    })
 }
 
 /// Returns the node of a pod that the view does not list, unless its claim proves that the node was removed. The view

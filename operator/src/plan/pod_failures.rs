@@ -1,7 +1,8 @@
 //! Reports pods that cannot run, with the command that shows the details.
 
+use super::memory::{self, OUT_OF_MEMORY};
 use super::{BootstrapPhase, PlanAction, PlanInput, ReconcilePlan, Severity};
-use crate::observe::state::{ObservedPod, PodFailure};
+use crate::observe::state::{OOM_KILLED, ObservedPod, PodFailure};
 
 /// Reasons that need the user.
 const PERMANENT: &[&str] = &[
@@ -13,6 +14,7 @@ const PERMANENT: &[&str] = &[
     "CreateContainerError",
     "CrashLoopBackOff",
     "Unschedulable",
+    OOM_KILLED,
 ];
 
 const POD_FAILING: &str = "PodFailing";
@@ -64,6 +66,9 @@ fn report(input: PlanInput<'_>, failure: &PodFailure, pods: &[u16], plan: &mut R
     let details = format!("describe pod {}", pod_list(input, pods.first()));
     let (reason, message) = match write_error(failure) {
         Some(error) => (VOLUME_NOT_WRITABLE, not_writable(input, pods, error)),
+        None if failure.reason == OOM_KILLED => {
+            (OUT_OF_MEMORY, memory::explain(input, &pod_list(input, pods)))
+        }
         None => (POD_FAILING, format!("{message}; see {}", input.kubectl(&details))),
     };
     if pods.iter().any(|ordinal| is_member(input, *ordinal)) {
@@ -131,7 +136,8 @@ fn is_current(input: PlanInput<'_>, plan: &ReconcilePlan, ordinal: u16, pod: &Ob
 pub(super) fn forget(plan: &mut ReconcilePlan) {
     plan.failing.clear();
     plan.notices.retain(|notice| {
-        ![POD_FAILING, VOLUME_NOT_WRITABLE, POD_STARTING, POD_CREATION_FAILED].contains(&notice.reason)
+        ![POD_FAILING, OUT_OF_MEMORY, VOLUME_NOT_WRITABLE, POD_STARTING, POD_CREATION_FAILED]
+            .contains(&notice.reason)
     });
 }
 

@@ -47,6 +47,11 @@ fn drain_and_remove(
     for ordinal in (input.spec.replicas..view.peers()).rev().take(DRAINS_MAX) {
         let Some(member) = view.member_at(ordinal) else { continue };
         let node = member.node_id;
+        // The repeated removal of a predecessor would succeed, and mark the claim of the present member as retired.
+        if pod_count::unlisted_members(input, view).any(|known| known.vertex == ordinal) {
+            let message = format!("waiting for a peer that knows the present node of {}", input.pod(ordinal));
+            return plan.wait("MembersOutdated", message);
+        }
         if !is_leaving(member) {
             plan.act(PlanAction::Drain { ordinal, node });
             continue;
@@ -109,9 +114,8 @@ fn verify_identity(input: PlanInput<'_>, cluster: ClusterId, member: &MemberStat
 /// Repeats the removal for pods above the member list, which may be stale. The removal is idempotent and confirms that
 /// the peer has left.
 fn repeat_removals(input: PlanInput<'_>, view: &ObservedCluster, plan: &mut ReconcilePlan) {
-    let end = view.peers().max(input.spec.replicas);
-    for &ordinal in input.observed.pods.keys().filter(|ordinal| **ordinal >= end) {
-        if let Some(node) = pod_count::possible_member(input, view, ordinal) {
+    for (ordinal, node) in pod_count::possible_members(input, view) {
+        if ordinal >= input.spec.replicas {
             let claim = input.observed.claims.get(&ordinal).map(|claim| claim.uid.clone());
             plan.act(PlanAction::Remove { ordinal, node, claim });
         }

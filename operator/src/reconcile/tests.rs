@@ -3,6 +3,7 @@
 mod access;
 mod archive;
 mod feature_level;
+mod fields;
 pub(crate) mod fixture;
 mod operations;
 mod problems;

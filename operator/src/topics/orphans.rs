@@ -39,8 +39,9 @@ pub(crate) async fn update(
     if declared.is_empty() && before.is_empty() && input.status.orphaned_topics.is_empty() {
         return;
     }
-    // Without a response from a peer, the lists keep their value.
-    let Some(peer) = peers.first().filter(|_| input.observed.view.is_some()) else { return };
+    // Without a response from a ready peer, the lists keep their value.
+    let is_current = input.observed.view.as_ref().is_some_and(|view| input.observed.has_ready_reporter(view));
+    let Some(peer) = peers.first().filter(|_| is_current) else { return };
     let Ok(mut live) = context.peers.topics(peer).await else { return };
     find_retained(context, peer, &declared, before, &live).await;
     let is_retained = |id: &str| context.retained_topics.contains(id);

@@ -77,6 +77,26 @@ pub(super) fn may_manage(owner: &str, live: &TopicDescription) -> bool {
     owner.is_empty() || live.owner == owner
 }
 
+/// Describes the settings that a topic keeps after their fields were removed, or that others have given it.
+pub(super) fn kept_settings(spec: &HypercubeTopicSpec, live: &TopicDetails) -> Option<String> {
+    let mut kept = Vec::new();
+    let is_compacted =
+        live.compaction.as_ref().is_some_and(|compaction| compaction.mode == CompactionMode::On);
+    if is_compacted && spec.compaction.is_none() {
+        let name = &live.topic.name;
+        kept.push(format!(
+            "compaction, until you run `hcube topic alter {name} --delete-config {CLEANUP_POLICY}`"
+        ));
+    }
+    if let Some(bytes) = live.max_message_bytes.filter(|_| spec.max_message_size.is_none()) {
+        kept.push(format!("maxMessageSize {}", bytes.get()));
+    }
+    if let Some(partitioner) = live.partitioner.filter(|_| spec.partitioner.is_none()) {
+        kept.push(format!("partitioner {partitioner}"));
+    }
+    (!kept.is_empty()).then(|| format!("the topic keeps what its spec leaves out: {}", kept.join("; ")))
+}
+
 /// What differs in the compaction and the partitioner.
 fn key_settings(
     spec: &HypercubeTopicSpec,
@@ -278,6 +298,28 @@ mod tests {
         let same = json!({"retention": {"ageSeconds": 5, "size": "1Gi"}, "readReplicas": 1});
         assert_eq!(changes(same, Some(&custom)), Ok(vec![]));
         assert_eq!(changes(json!({}), Some(&custom)), Ok(vec!["Altered", "ReadReplicasSet"]));
+    }
+
+    #[test]
+    fn removed_fields_keep_their_settings_and_are_named() {
+        let mut details: TopicDetails = live(1, RetentionPolicy::default(), 0).into();
+        let spec = |fields: Value| {
+            let mut spec = fields;
+            spec["hypercube"] = json!({"name": "demo"});
+            serde_json::from_value::<HypercubeTopicSpec>(spec).unwrap()
+        };
+        assert_eq!(kept_settings(&spec(json!({})), &details), None);
+        details.partitioner = Some(Partitioner::Crc32);
+        details.max_message_bytes = Some((4_u64 << 20).try_into().unwrap());
+        details.compaction = Some(hcube_api::topics::TopicCompaction::new(CompactionMode::On, Vec::new()));
+        let all = json!({"compaction": {}, "maxMessageSize": "4Mi", "partitioner": "crc32"});
+        assert_eq!(kept_settings(&spec(all.clone()), &details), None);
+        for removed in ["compaction", "maxMessageSize", "partitioner"] {
+            let mut fields = all.clone();
+            fields.as_object_mut().unwrap().remove(removed);
+            let message = kept_settings(&spec(fields), &details).unwrap();
+            assert!(message.contains(removed) && !message.contains(';'), "{message}");
+        }
     }
 
     #[test]

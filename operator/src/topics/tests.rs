@@ -439,3 +439,13 @@ async fn orphan_is_only_deleted_by_its_id() {
     fixture.reconcile().await;
     assert_eq!(fixture.topic_changes(), []);
 }
+
+#[tokio::test]
+async fn a_value_that_the_peers_refuse_is_stalled() {
+    let mut fixture = new_topic(json!({})).await;
+    for (code, is_stalled) in [(Code::NoLeader, false), (Code::InvalidArgument, true)] {
+        fixture.with_peers(|fake| fake.error = Some(code));
+        fixture.reconcile_topic("shop", "quakes").await;
+        assert_eq!(condition(&fixture, "shop", "Stalled").0, Some(is_stalled), "{code:?}");
+    }
+}

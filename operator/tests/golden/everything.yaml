@@ -190,7 +190,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    hcube.dev/digest: 429360d15f89f598
+    hcube.dev/digest: 09052682f11127a7
+    hcube.dev/replicas: "3"
   labels:
     app.kubernetes.io/component: peer
     app.kubernetes.io/instance: demo

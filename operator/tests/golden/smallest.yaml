@@ -184,7 +184,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    hcube.dev/digest: d8b05e2d39a0cd41
+    hcube.dev/digest: 06b05a027ef7de0b
+    hcube.dev/replicas: "3"
   labels:
     app.kubernetes.io/component: peer
     app.kubernetes.io/instance: demo

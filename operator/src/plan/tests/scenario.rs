@@ -67,6 +67,7 @@ impl PlanScenario {
         self.observed.stateful_set = Some(ObservedStatefulSet {
             uid: "set".into(),
             replicas,
+            applied_replicas: Some(replicas),
             revision: Some("r1".into()),
             storage: Amount::from("1Gi"),
             storage_class: None,
@@ -339,6 +340,12 @@ impl PlanScenario {
 
     pub fn plan(&self) -> ReconcilePlan {
         plan(self.input())
+    }
+
+    /// The status has the members that a reconcile with this input would write.
+    pub fn remembered(mut self) -> Self {
+        self.status.members = crate::status::members(self.input(), self.observed.view.as_ref().unwrap());
+        self
     }
 
     pub fn condition(&self, kind: &str) -> ConditionDraft {
