@@ -14,31 +14,31 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: hcube-operator
-      app.kubernetes.io/instance: hcube
+      app.kubernetes.io/instance: "hcube"
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 ---
 # Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
@@ -47,11 +47,11 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
   name: hypercubegrants.hcube.dev
 spec:
   group: hcube.dev
@@ -258,11 +258,11 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
   name: hypercubes.hcube.dev
 spec:
   group: hcube.dev
@@ -1890,11 +1890,11 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
   name: hypercubetopics.hcube.dev
 spec:
   group: hcube.dev
@@ -2304,11 +2304,11 @@ kind: ClusterRole
 metadata:
   name: "hcube-system:hcube-operator"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 rules:
   - apiGroups:
     - ""
@@ -2468,11 +2468,11 @@ kind: ClusterRole
 metadata:
   name: "hcube-system:hcube-operator:view"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [hcube.dev]
@@ -2491,11 +2491,11 @@ kind: ClusterRole
 metadata:
   name: "hcube-system:hcube-operator:edit"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -2509,11 +2509,11 @@ kind: ClusterRole
 metadata:
   name: "hcube-system:hcube-operator:admin"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [hcube.dev]
@@ -2525,31 +2525,31 @@ kind: ClusterRoleBinding
 metadata:
   name: "hcube-system:hcube-operator"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: "hcube-system:hcube-operator"
 subjects:
   - kind: ServiceAccount
-    name: hcube-operator
-    namespace: hcube-system
+    name: "hcube-operator"
+    namespace: "hcube-system"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 rules:
   - apiGroups:
     - coordination.k8s.io
@@ -2567,38 +2567,38 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: "hcube-operator"
 subjects:
   - kind: ServiceAccount
-    name: hcube-operator
-    namespace: hcube-system
+    name: "hcube-operator"
+    namespace: "hcube-system"
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   type: ClusterIP
   selector:
     app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/instance: "hcube"
   ports:
     - name: http
       port: 8080
@@ -2609,32 +2609,32 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   replicas: 2
   revisionHistoryLimit: 3
   selector:
     matchLabels:
       app.kubernetes.io/name: hcube-operator
-      app.kubernetes.io/instance: hcube
+      app.kubernetes.io/instance: "hcube"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: hcube-operator
-        app.kubernetes.io/instance: hcube
         app.kubernetes.io/component: operator
+        app.kubernetes.io/instance: hcube
+        app.kubernetes.io/name: hcube-operator
         app.kubernetes.io/part-of: hcube
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: 0.1.0
       annotations:
         kubectl.kubernetes.io/default-container: operator
     spec:
-      serviceAccountName: hcube-operator
+      serviceAccountName: "hcube-operator"
       # A Service named "hcube" would add environment variables that start with HCUBE_, like those of the operator.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
@@ -2714,4 +2714,4 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: hcube-operator
-                    app.kubernetes.io/instance: hcube
+                    app.kubernetes.io/instance: "hcube"

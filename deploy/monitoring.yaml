@@ -8,13 +8,13 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: "hcube-operator-peers"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   selector:
     matchLabels:
@@ -34,18 +34,18 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: hcube-operator
-      app.kubernetes.io/instance: hcube
+      app.kubernetes.io/instance: "hcube"
   endpoints:
     - port: http
       path: /metrics
@@ -57,13 +57,13 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: "hcube-operator"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
 spec:
   # Alert rules for Prometheus: as a file, or in the PrometheusRule of the chart.
   groups:
@@ -474,13 +474,13 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: "hcube-operator-dashboard"
-  namespace: hcube-system
+  namespace: "hcube-system"
   labels:
-    app.kubernetes.io/name: hcube-operator
-    app.kubernetes.io/instance: hcube
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: hcube
+    app.kubernetes.io/name: hcube-operator
     app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: 0.1.0
     grafana_dashboard: "1"
 data:
   hcube.json: |-

@@ -22,19 +22,21 @@
 {{/* Labels that select the operator's pods. The NetworkPolicy of each Hypercube uses the first one. */}}
 {{- define "hcube.selector" -}}
 app.kubernetes.io/name: hcube-operator
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "hcube.labels" -}}
+{{- define "hcube.ownLabels" -}}
 {{ include "hcube.selector" . }}
 app.kubernetes.io/component: operator
 app.kubernetes.io/part-of: hcube
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
-{{- end }}
+{{- end -}}
+
+{{/* Labels of an object. Arguments: root, and optionally labels. These precede commonLabels, which precede those of the chart. */}}
+{{- define "hcube.labels" -}}
+{{- toYaml (merge (dict) (default (dict) .labels) .root.Values.commonLabels (include "hcube.ownLabels" .root | fromYaml)) -}}
 {{- end -}}
 
 {{/* Metadata of an object. Arguments: root, name, and optionally namespaced (default true), namespace, labels, annotations. */}}
@@ -42,13 +44,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $root := .root -}}
 name: {{ .name | quote }}
 {{- if ne .namespaced false }}
-namespace: {{ default $root.Release.Namespace .namespace }}
+namespace: {{ default $root.Release.Namespace .namespace | quote }}
 {{- end }}
 labels:
-  {{- include "hcube.labels" $root | nindent 2 }}
-  {{- with .labels }}
-  {{- toYaml . | nindent 2 }}
-  {{- end }}
+  {{- include "hcube.labels" . | nindent 2 }}
 {{- with merge (dict) (default (dict) .annotations) $root.Values.commonAnnotations }}
 annotations:
   {{- toYaml . | nindent 2 }}

@@ -9,10 +9,7 @@
 
 {{- define "hcube.crdMetadata" }}
   annotations:
-    helm.sh/resource-policy: keep
-    {{- with .Values.commonAnnotations }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- toYaml (merge (dict) .Values.commonAnnotations (dict "helm.sh/resource-policy" "keep")) | nindent 4 }}
   labels:
-    {{- include "hcube.labels" . | nindent 4 }}
+    {{- include "hcube.labels" (dict "root" .) | nindent 4 }}
 {{- end }}

@@ -1,3 +1,9 @@
+{{- $labels := include "hcube.labels" (dict "root" . "labels" .Values.operator.podLabels) }}
+{{- range $key, $value := include "hcube.selector" . | fromYaml }}
+{{- if ne (get (fromYaml $labels) $key) $value }}
+{{- fail (printf "the label %s selects the operator's pods; remove it from commonLabels and operator.podLabels" $key) }}
+{{- end }}
+{{- end -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -11,17 +17,12 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "hcube.labels" . | nindent 8 }}
-        {{- with .Values.operator.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $labels | nindent 8 }}
       annotations:
-        kubectl.kubernetes.io/default-container: operator
-        {{- with merge (dict) .Values.operator.podAnnotations .Values.commonAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $own := dict "kubectl.kubernetes.io/default-container" "operator" }}
+        {{- toYaml (merge (dict) .Values.operator.podAnnotations .Values.commonAnnotations $own) | nindent 8 }}
     spec:
-      serviceAccountName: {{ include "hcube.serviceAccount" . }}
+      serviceAccountName: {{ include "hcube.serviceAccount" . | quote }}
       # A Service named "hcube" would add environment variables that start with HCUBE_, like those of the operator.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
@@ -98,7 +99,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.operator.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       affinity:
         {{- if .Values.operator.affinity }}

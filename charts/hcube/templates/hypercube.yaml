@@ -18,13 +18,10 @@ apiVersion: hcube.dev/v1alpha1
 kind: Hypercube
 metadata:
   name: {{ .Values.hypercube.name | quote }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
-    app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/managed-by: {{ .Release.Service }}
-    {{- with merge (dict) .Values.hypercube.labels .Values.commonLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- $own := dict "app.kubernetes.io/part-of" "hcube" "app.kubernetes.io/managed-by" .Release.Service }}
+    {{- toYaml (merge (dict) .Values.hypercube.labels .Values.commonLabels $own) | nindent 4 }}
   annotations:
     {{- toYaml (merge $annotations .Values.commonAnnotations) | nindent 4 }}
 spec:

@@ -34,7 +34,7 @@ spec:
   namespaceSelector:
     {{- with $.Values.watchNamespace }}
     matchNames:
-      - {{ . }}
+      - {{ . | quote }}
     {{- else }}
     any: true
     {{- end }}

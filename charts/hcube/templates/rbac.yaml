@@ -98,6 +98,6 @@ roleRef:
   name: {{ .role | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "hcube.serviceAccount" .root }}
-    namespace: {{ .root.Release.Namespace }}
+    name: {{ include "hcube.serviceAccount" .root | quote }}
+    namespace: {{ .root.Release.Namespace | quote }}
 {{- end }}

@@ -9,15 +9,14 @@ kind: Pod
 metadata:
   {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
   name: {{ printf "%s-test" (include "hcube.fullname" $) | quote }}
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
-    app.kubernetes.io/name: hcube-test
-    app.kubernetes.io/instance: {{ $.Release.Name }}
-    app.kubernetes.io/part-of: hcube
-    app.kubernetes.io/managed-by: {{ $.Release.Service }}
-    {{- with merge (dict) $.Values.test.podLabels $.Values.commonLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- $own := dict
+      "app.kubernetes.io/name" "hcube-test"
+      "app.kubernetes.io/instance" $.Release.Name
+      "app.kubernetes.io/part-of" "hcube"
+      "app.kubernetes.io/managed-by" $.Release.Service }}
+    {{- toYaml (merge (dict) $.Values.test.podLabels $.Values.commonLabels $own) | nindent 4 }}
   annotations:
     {{- toYaml (merge $annotations $.Values.commonAnnotations) | nindent 4 }}
 spec:
