@@ -60,8 +60,8 @@ mod tests {
             .map(|(share, purpose)| format!("| {purpose} | {} |\n", share.of(MEMORY) >> 20));
         let table: String = rows.collect();
         assert!(
-            std::fs::read_to_string("../docs/sizing.md").unwrap().contains(&table),
-            "docs/sizing.md lacks\n{table}"
+            std::fs::read_to_string("../docs/internals/limits.md").unwrap().contains(&table),
+            "docs/internals/limits.md lacks\n{table}"
         );
     }
 }
