@@ -1,9 +1,10 @@
 // Static tokens, Kafka's users and their ACLs.
 
+import { rightLines } from "./access.js";
 import { get } from "./api.js";
 import { accessStatus } from "./data.js";
 import { h } from "./dom.js";
-import { fullTime } from "./format.js";
+import { time } from "./format.js";
 import { command, loading, staleNotice } from "./parts.js";
 import { Poll } from "./poll.js";
 import { listFilter, listFilterField, table } from "./table.js";
@@ -42,12 +43,12 @@ export default {
   draw() {
     const status = accessStatus.value;
     if (!status) return loading(accessStatus, "Asking the peer ...");
-    return h("div", { class: "list" },
+    return h("div", { class: "list access" },
       h("div", { class: "heading" }, h("h1", {}, "Access"), listFilterField("Filter tokens, users and ACLs")),
       h("p", { class: "hint" }, `You are ${status.identity}.`, !status.inspects && " Only administrators see all tokens, users and ACLs."),
-      section("Tokens", ["Token", "Expires", "Last used"], status.secrets.map(({ token, previous, expires_at_ms: end, last_used_ms: used }) =>
-        [previous ? `${token} (previous)` : token, end ? fullTime(end) + (end < Date.now() ? " (expired)" : "") : "never",
-          used ? `${fullTime(used)}, or up to an hour later` : "–"])),
+      section("Tokens", ["Token", "Rights", "Expires", "Last used"], status.secrets.map(({ token, previous, expires_at_ms: end, last_used_ms: used }) =>
+        [previous ? `${token} (previous)` : token, rightLines(status.token_rights?.[token] ?? {}).join("\n") || "none",
+          end ? time(end) + (end < Date.now() ? " (expired)" : "") : "never", used ? `${time(used)}, or up to an hour later` : "–"])),
       status.inspects && usersAndAcls());
   },
 };

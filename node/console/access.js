@@ -1,4 +1,4 @@
-// The owners of groups, and the tokens that expire soon.
+// The owners of groups, the rights of tokens, and the tokens that expire soon.
 
 import { duration, shellWord } from "./format.js";
 
@@ -32,4 +32,35 @@ export function splitOwner(listed, status) {
   }
   const [, owner, name] = /^([a-z0-9-]{1,63}|ISSUER\.[0-9a-f]{32})\.\.(.+)$/s.exec(listed) ?? [];
   return owner ? { name, owner } : own;
+}
+
+/** The name of a group or a transaction in a sentence. @param {Parameters<typeof splitOwner>} named */
+export function withOwner(...named) {
+  const { name, owner } = splitOwner(...named);
+  return owner ? `${name} (${owner})` : name;
+}
+
+/** The option of the command for another owner, after a space. @param {{ owner: string }} named */
+export function ownerOption({ owner }) {
+  return owner && ` --owner ${owner === "shared" ? "-" : shellWord(owner)}`;
+}
+
+/**
+ * Whether patterns such as `shop.*` include this topic, or any.
+ * @param {string[]} patterns
+ * @param {string} [topic]
+ */
+export function covers(patterns, topic) {
+  return patterns.some((pattern) => topic === undefined || (pattern.endsWith("*") ? topic.startsWith(pattern.slice(0, -1)) : topic === pattern));
+}
+
+/** One line for all rights with the same topics. @param {Record<string, string[]>} rights */
+export function rightLines(rights) {
+  /** @type {Map<string, string[]>} */
+  const byTopics = new Map();
+  for (const [right, patterns] of Object.entries(rights).filter(([, all]) => all.length > 0)) {
+    const topics = patterns.toSorted().join(", ");
+    byTopics.set(topics, [...(byTopics.get(topics) ?? []), right]);
+  }
+  return [...byTopics].map(([topics, names]) => `${names.join(", ")}: ${topics}`);
 }

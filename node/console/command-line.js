@@ -1,10 +1,12 @@
 // The command line, which goes to a topic, a group, a peer or a view.
 
-import { cluster, userTopics } from "./data.js";
+import { withOwner } from "./access.js";
+import { accessStatus, cluster, userTopics } from "./data.js";
 import { closeDialog, openDialog } from "./dialogs.js";
 import { h } from "./dom.js";
 import { allGroups } from "./group-data.js";
 import { redraw } from "./redraw.js";
+import { mayPerhaps } from "./rights.js";
 import { address, groupAddress } from "./router.js";
 
 /** Matches that the command line shows. */
@@ -18,9 +20,9 @@ let chosen = 0;
 /** All places to go to, as name, address and kind. */
 function places() {
   return [
-    ...["cube", "peers", "topics", "groups", "problems", "publish", "access"].map((name) => [name, name === "cube" ? "#/" : `#/${name}`, "view"]),
+    ...["cube", "peers", "topics", "groups", "problems", ...(mayPerhaps("publish") ? ["publish"] : []), "access"].map((name) => [name, name === "cube" ? "#/" : `#/${name}`, "view"]),
     ...userTopics().map(({ name }) => [name, address(["topics", name]), "topic"]),
-    ...allGroups().map((group) => [group.name ?? group.group, groupAddress(group), `${group.kind === "kafka" ? "Kafka group" : "group"} of ${group.topic}`]),
+    ...allGroups().map((group) => [withOwner(group.name ?? group.group, accessStatus.value), groupAddress(group), `${group.kind === "kafka" ? "Kafka group" : "group"} of ${group.topic}`]),
     ...(cluster.value?.members ?? []).map(({ label, client_address: at }) => [`peer ${label}`, `#/peers/${label}`, at]),
   ];
 }

@@ -1,6 +1,8 @@
 // The questions before a consumer group is moved, or its dead messages are delivered again.
 
+import { withOwner } from "./access.js";
 import { send, topicPath } from "./api.js";
+import { accessStatus } from "./data.js";
 import { ask } from "./dialogs.js";
 import { h } from "./dom.js";
 import { choice, chosenTime, timeField } from "./form.js";
@@ -21,7 +23,7 @@ export function groupPath({ kind, topic, group }, rest = "") {
 export function rewind(group, done) {
   const form = { to: "earliest", time: "" };
   ask({
-    title: `Move ${group.name ?? group.group} to another position`,
+    title: `Move ${withOwner(group.name ?? group.group, accessStatus.value)} to another position`,
     text: () => [
       h("p", {}, "Its consumers receive all messages from there on, also those that they have finished before."),
       choice(form, "to", "New position", [["earliest", "the first message"], ["latest", "the end: skip what waits"], ["time", "a time"]]),

@@ -6,6 +6,7 @@ import { count, duration } from "./format.js";
 import { nextOffset } from "./lag.js";
 import { address } from "./router.js";
 import { table } from "./table.js";
+import { linkToMessages } from "./topic-heading.js";
 
 /** @typedef {import("./types.d.ts").Group} Group */
 /** @typedef {import("./types.d.ts").Delivery} Delivery */
@@ -13,7 +14,7 @@ import { table } from "./table.js";
 
 /** @param {string} topic @param {number} partition @param {number} offset */
 export function messageLink(topic, partition, offset) {
-  return h("a", { href: address(["topics", topic, partition, offset], { partition, offset }) }, `${partition}:${offset}`);
+  return linkToMessages(topic, address(["topics", topic, partition, offset], { partition, offset }), `${partition}:${offset}`);
 }
 
 /**
@@ -63,13 +64,13 @@ export function partitionTable({ topic, kind, partitions: rows }) {
   const next = (row) => (kind === "kafka" ? nextOffset(row, hasHoles(topic)) : row.position ?? 0);
   /** In a compacted topic, the position may have no message. The list from there on begins with the next one. @param {Partition} row */
   const nextLink = (row) => (hasHoles(topic)
-    ? h("a", { href: address(["topics", topic], { partition: row.partition, offset: next(row) }) }, `from ${row.partition}:${next(row)}`)
+    ? linkToMessages(topic, address(["topics", topic], { partition: row.partition, offset: next(row) }), `from ${row.partition}:${next(row)}`)
     : messageLink(topic, row.partition, next(row)));
   const most = rows.reduce((largest, row) => Math.max(largest, waiting(row)), 1);
   /** @type {import("./table.js").Column<Partition>[]} */
   const columns = [
-    { title: "Partition", value: ({ partition }) => partition, cell: ({ partition }) => h("a", { href: address(["topics", topic], { partition }) }, `Partition ${partition}`) },
-    { title: "Behind", isNumber: true, value: waiting, cell: (row) => h("span", { class: "rate" },
+    { title: "Partition", value: ({ partition }) => partition, cell: ({ partition }) => linkToMessages(topic, address(["topics", topic], { partition }), `Partition ${partition}`) },
+    { title: "Lag", isNumber: true, value: waiting, cell: (row) => h("span", { class: "rate" },
       h("progress", { max: most, value: waiting(row), "aria-label": `Lag of partition ${row.partition}` }),
       h("span", {}, row.position === undefined ? `no commit, ${count(waiting(row))} stored` : count(waiting(row)))) },
     { title: "Next message", isNumber: true, value: next, cell: (row) => (waiting(row) > 0 ? nextLink(row) : "–") },
@@ -77,5 +78,5 @@ export function partitionTable({ topic, kind, partitions: rows }) {
     { title: "Oldest waits", isNumber: true, isMinor: true, value: ({ lag, lag_seconds: age = 0 }) => (lag ? age : 0), cell: ({ lag, lag_seconds: age = 0 }) => (lag ? duration(age) : "–") },
   ];
   if (kind === "kafka") columns.push({ title: "Consumer", value: ({ consumer }) => consumer ?? null, cell: ({ consumer }) => h("bdi", {}, consumer ?? "none") });
-  return table({ label: "Partitions", columns, rows, key: ({ partition }) => partition, order: "-behind" });
+  return table({ label: "Partitions", columns, rows, key: ({ partition }) => partition, order: "-lag" });
 }

@@ -1,8 +1,9 @@
 // One consumer group: its lag, the messages that hold it up, its members, and its partitions.
 
+import { withOwner } from "./access.js";
 import { get, inParallel } from "./api.js";
 import { oneLine } from "./content.js";
-import { downPartitions, hasHoles } from "./data.js";
+import { accessStatus, downPartitions, hasHoles } from "./data.js";
 import { h } from "./dom.js";
 import { count, counted, duration, time } from "./format.js";
 import { allGroups, fromKafka, keyOf, refreshGroups } from "./group-data.js";
@@ -12,7 +13,7 @@ import { StuckPartitions, addSample, catchUp, failedBlockers } from "./lag.js";
 import { readFrom } from "./message.js";
 import { empty, figures, notices, unknown } from "./parts.js";
 import { Poll } from "./poll.js";
-import { may } from "./rights.js";
+import { may, mayChangeGroup } from "./rights.js";
 import { address } from "./router.js";
 import { downNotice } from "./topic-heading.js";
 import { blockedLag, longWaiting, waitingNotice } from "./transactions.js";
@@ -94,7 +95,7 @@ function deadCard(group) {
   if (dead.error) return notices([`The dead messages cannot be read: ${dead.error.message}.`]);
   const list = dead.value;
   if (!list?.total) return null;
-  const isAllowed = may("subscribe", group.topic);
+  const isAllowed = mayChangeGroup(group);
   return h("section", { class: "card dead" },
     h("div", { class: "heading" }, h("h2", {}, counted(list.total, "dead message")),
       isAllowed && h("button", { type: "button", onclick: () => decideDead(group, "retry", null, changed) }, "Deliver all again"),
@@ -137,16 +138,16 @@ function drawFigures({ group, samples, blockers }) {
   const own = group.kind === "kafka" ? [["Members", counted(group.members ?? 0, "consumer")]]
     : [["Being processed", counted(group.in_flight, "message")], ["Wait for a retry", counted(group.retrying, "message")], ["Dead", counted(given, "message"), given > 0 ? "warning" : ""]];
   return figures([
-    ["Behind", [counted(lag, "message"), !!withoutCommit && h("small", { class: "below" }, ` and ${count(withoutCommit)} without a commit`)]],
+    ["Lag", [counted(lag, "message"), !!withoutCommit && h("small", { class: "below" }, ` and ${count(withoutCommit)} without a commit`)]],
     ["Oldest waits", lag > 0 ? duration(group.lag_seconds) : "–"],
     ["State", text, level],
     ...own,
   ]);
 }
 
-/** The name of the group, as its clients have it. */
+/** The name of the group, as its clients have it, and its owner. */
 function shownName() {
-  return details.value?.group.name ?? shown.group;
+  return withOwner(details.value?.group.name ?? shown.group, accessStatus.value);
 }
 
 export default {
@@ -165,10 +166,10 @@ export default {
     const down = downPartitions(topic);
     const read = down.length === 0 ? details.current : undefined;
     // Kafka's consumers would overwrite a new position.
-    const canMove = read && may("subscribe", topic) && !read.group.members;
+    const canMove = read && mayChangeGroup(read.group) && !read.group.members;
     const heading = h("div", { class: "heading" },
       h("h1", {}, h("a", { href: "#/groups" }, "Groups"), " / ", h("bdi", {}, shownName())),
-      h("a", { class: "button", href: address(["topics", topic]) }, h("span", {}, `Messages of ${topic}`)),
+      may("subscribe", topic) && h("a", { class: "button", href: address(["topics", topic]) }, h("span", {}, `Messages of ${topic}`)),
       canMove && h("button", { type: "button", onclick: () => rewind(read.group, changed) }, "Rewind ..."));
     if (read) {
       return h("div", { class: "sections" }, heading, waitingNotice({ topic }, longWaiting(topic), "Consumers of committed messages continue when it ends."),
@@ -179,6 +180,6 @@ export default {
     if (down.length === 0 && !details.isStale) return h("div", { class: "sections" }, heading, h("p", { class: "loading" }, "Reading the group ..."));
     return h("div", { class: "sections" }, heading,
       downNotice(down, "The position of the group cannot be read.") ?? notices([`The group cannot be read: ${details.error?.message ?? "there is no response"}.`]),
-      figures(["Behind", "Oldest waits", "State"].map((title) => [title, unknown()])));
+      figures(["Lag", "Oldest waits", "State"].map((title) => [title, unknown()])));
   },
 };

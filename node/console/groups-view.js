@@ -36,7 +36,7 @@ const COLUMNS = [
   { title: "Group", value: (group) => named(group).name, cell: groupLink },
   { title: "Owner", value: (group) => named(group).owner, cell: (group) => named(group).owner || "–" },
   { title: "Topic", value: (group) => group.topic, cell: (group) => h("a", { href: address(["topics", group.topic]) }, group.topic) },
-  measured({ title: "Behind", isNumber: true, value: ({ lag }) => lag, cell: ({ lag, samples, without_commit: withoutCommit }) => [
+  measured({ title: "Lag", isNumber: true, value: ({ lag }) => lag, cell: ({ lag, samples, without_commit: withoutCommit }) => [
     h("span", { class: "rate" }, sparkline(samples.map((sample) => sample.lag)), h("span", {}, count(lag))),
     !!withoutCommit && h("small", { class: "below" }, ` and ${count(withoutCommit)} without a commit`),
   ] }),

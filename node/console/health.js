@@ -1,5 +1,6 @@
 // Shows the findings of the peers, finds problems of groups and transactions, and says in one sentence whether the hypercube is well.
 
+import { ownerOption, splitOwner, withOwner } from "./access.js";
 import { count, counted, duration, listed, plural, shellWord } from "./format.js";
 import { address, groupAddress } from "./router.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
@@ -104,18 +105,21 @@ export function topicProblems(down, ofCluster) {
  * @param {Group[]} groups
  * @param {(topic: string) => number} [waitingIn] the messages in and behind transactions, which no consumer can get
  * @returns {Problem[]}
+ * @param {Parameters<typeof splitOwner>[1]} [status]
  */
-export function groupProblems(groups, waitingIn = () => 0) {
+export function groupProblems(groups, waitingIn = () => 0, status = undefined) {
   /** @type {Problem[]} */
   const problems = [];
   for (const { topic, group, name = group, kind, lag, lag_seconds: age, in_flight: inFlight, members = 0, retrying, dead, expired } of groups) {
     const link = groupAddress({ kind, topic, group });
-    const names = `${shellWord(topic)} ${shellWord(group)}`;
+    const shown = withOwner(name, status);
+    const own = splitOwner(group, status);
+    const names = `${shellWord(topic)} ${shellWord(own.name)}${ownerOption(own)}`;
     if (lag > waitingIn(topic) && inFlight + members === 0 && age >= STANDSTILL_SECONDS) {
       const cause = retrying > 0 ? `${count(retrying)} failed, and ${plural(retrying, "waits", "wait")} for another attempt.` : "No consumer is active.";
       problems.push({
         level: "warning",
-        title: `Group ${name} of ${topic} stands still`,
+        title: `Group ${shown} of ${topic} stands still`,
         reason: `${counted(lag, "message")} ${plural(lag, "waits", "wait, the oldest")} for ${duration(age)}. ${cause}`,
         runbook: "hypercubegroupstandsstill",
         commands: [`hcube group show ${names}`],
@@ -125,7 +129,7 @@ export function groupProblems(groups, waitingIn = () => 0) {
     if (dead > 0) {
       problems.push({
         level: "warning",
-        title: `Group ${group} of ${topic} gave up ${counted(dead, "message")}`,
+        title: `Group ${shown} of ${topic} gave up ${counted(dead, "message")}`,
         reason: "They failed too often, or a consumer rejected them. The group continues with the others.",
         runbook: "hypercubegroupdeadmessages",
         commands: [`hcube group dead ${names}`, `hcube group retry ${names} --all`],
@@ -135,7 +139,7 @@ export function groupProblems(groups, waitingIn = () => 0) {
     if (expired > 0) {
       problems.push({
         level: "warning",
-        title: `Group ${group} of ${topic} missed ${counted(expired, "message")}`,
+        title: `Group ${shown} of ${topic} missed ${counted(expired, "message")}`,
         reason: "Retention deleted them before the group had finished them.",
         runbook: "hypercubegroupexpiredmessages",
         commands: [`hcube topic describe ${shellWord(topic)}`],
@@ -150,19 +154,21 @@ export function groupProblems(groups, waitingIn = () => 0) {
  * @param {import("./types.d.ts").Transaction[]} transactions
  * @param {(topic: string, partition: number) => number} waitingIn
  * @returns {Problem[]}
+ * @param {Parameters<typeof splitOwner>[1]} [status]
  */
-export function transactionProblems(transactions, waitingIn) {
+export function transactionProblems(transactions, waitingIn, status = undefined) {
   return transactions.flatMap(({ id, age_ms: age, topics }) => {
     const waiting = topics.flatMap(({ topic, partitions }) => partitions.map((partition) => waitingIn(topic, partition))).reduce((a, b) => a + b, 0);
     if (age < (waiting > 0 ? BLOCKING_MS_MAX : TRANSACTION_MS_MAX)) return [];
     const names = topics.map(({ topic }) => topic);
     const shown = names.find((name) => name !== INTERNAL_TOPIC) ?? names[0];
+    const own = splitOwner(id, status);
     return [{
       level: "warning",
-      title: `Transaction ${id} holds readers back`,
+      title: `Transaction ${withOwner(id, status)} holds readers back`,
       reason: `It began ${duration(age / 1000)} ago. ${counted(waiting, "message")} ${plural(waiting, "waits", "wait")} behind it${shown ? ` in ${listed(names.map(touchedName))}` : ""}.`,
       runbook: "hypercubetransactionopen",
-      commands: [`hcube transaction abort ${id.startsWith("-") ? "-- " : ""}${shellWord(id)}`],
+      commands: [`hcube transaction abort${ownerOption(own)} ${own.name.startsWith("-") ? "-- " : ""}${shellWord(own.name)}`],
       link: shown && address(["topics", shown, "details"]),
     }];
   });

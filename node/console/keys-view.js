@@ -4,7 +4,7 @@ import { get, topicPath } from "./api.js";
 import { keyText, preview } from "./content.js";
 import { h } from "./dom.js";
 import { field } from "./form.js";
-import { counted } from "./format.js";
+import { counted, fullTime, time } from "./format.js";
 import { deleteKey, whenIndexed } from "./key-dialog.js";
 import { failure } from "./parts.js";
 import { redraw } from "./redraw.js";
@@ -97,7 +97,7 @@ function columns() {
   return [
     { title: "Key", value: keyText, cell: link },
     { title: "Value", value: ({ value }) => value ?? null, cell: (message) => shortened(preview(message).map(({ text }) => text).join("")) },
-    { title: "Changed", isMinor: true, value: (message) => message.timestamp_ms, cell: (message) => new Date(message.timestamp_ms).toLocaleString() },
+    { title: "Changed", isMinor: true, value: (message) => message.timestamp_ms, cell: (message) => h("time", { title: fullTime(message.timestamp_ms) }, time(message.timestamp_ms)) },
     ...(may("publish", topic) ? [{ title: "Action", value: () => null, cell: button }] : []),
   ];
 }

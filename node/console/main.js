@@ -19,7 +19,8 @@ import problemsView from "./problems-view.js";
 import { problems } from "./problems.js";
 import publishView from "./publish-view.js";
 import { drawWith, redraw } from "./redraw.js";
-import { parse } from "./router.js";
+import { may } from "./rights.js";
+import { address, parse } from "./router.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
 import topicView from "./topic-view.js";
 import topicsView from "./topics-view.js";
@@ -146,6 +147,9 @@ function tokenForm() {
 }
 
 drawWith(() => {
+  // Links to a topic lead to its messages. Without the right to read them, its details remain.
+  const [, topic] = route.parts;
+  if ((view === messagesView || view === keysView) && may("subscribe", topic) === false) location.replace(address(["topics", topic, "details"]));
   const title = view.title(route);
   document.title = `${title} · hcube`;
   document.documentElement.dataset.theme = theme();

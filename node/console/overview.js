@@ -1,6 +1,7 @@
 // The figures on the first page: rates, the largest lags, disks, and restore points.
 
-import { archive, disks, topics, userTopics } from "./data.js";
+import { withOwner } from "./access.js";
+import { accessStatus, archive, disks, topics, userTopics } from "./data.js";
 import { h } from "./dom.js";
 import { bytes, count, counted, duration, rate, time } from "./format.js";
 import { allGroups, areGroupsRead, groupGaps, keyOf } from "./group-data.js";
@@ -57,12 +58,12 @@ function lagNote({ lag, lag_seconds: age, without_commit: withoutCommit }) {
 }
 
 function lagCard() {
-  const href = "#/groups?sort=-behind";
+  const href = "#/groups?sort=-lag";
   if (!areGroupsRead()) return card("Largest lags", href, "...", []);
   const all = allGroups();
   const isComplete = groupGaps().length === 0 && all.every(({ isKnown }) => isKnown);
   const largest = sortRows(all, ({ isKnown, lag, without_commit: more = 0 }) => (isKnown ? lag + more : null), true).slice(0, LINES_MAX);
-  const lines = largest.map((group) => line(keyOf(group), [h("a", { href: groupAddress(group) }, h("bdi", {}, group.name ?? group.group)), h("small", {}, ` of ${group.topic}`)],
+  const lines = largest.map((group) => line(keyOf(group), [h("a", { href: groupAddress(group) }, h("bdi", {}, withOwner(group.name ?? group.group, accessStatus.value))), h("small", {}, ` of ${group.topic}`)],
     group.isKnown ? [h("small", {}, lagNote(group)), count(group.lag)] : unknown()));
   return card("Largest lags", href, isComplete ? counted(all.length, "group") : unknown(), all.length === 0 && isComplete ? hintLine("There are no consumer groups yet.") : lines);
 }

@@ -70,7 +70,7 @@ export default {
     return h("div", { class: "problems" },
       h("h1", {}, found.length === 0 ? none : found.length === 1 ? "One problem" : `${count(found.length)} problems`),
       h("ul", {}, found.slice(0, SHOWN_MAX).map(drawProblem)),
-      found.length > SHOWN_MAX && h("p", { class: "hint" }, `The first ${count(SHOWN_MAX)} are shown. `, h("a", { href: "#/groups?sort=-behind" }, "List all groups")),
+      found.length > SHOWN_MAX && h("p", { class: "hint" }, `The first ${count(SHOWN_MAX)} are shown. `, h("a", { href: "#/groups?sort=-lag" }, "List all groups")),
       notices([...missing, ...advice.map(({ detail, effect }) => `${capitalized(detail)}. ${effect}`)]),
       h("div", { class: "more" },
         h("p", {}, "This page checks peers, links, disks, clocks, slots, transactions and consumer groups. This command also compares versions, and finds peers that run but are cut off:"),

@@ -17,8 +17,8 @@ export function problems() {
   return [
     ...ofCluster,
     ...topicProblems(down, ofCluster),
-    ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0),
-    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), blockedLag),
+    ...transactionProblems(transactions.current ?? [], (topic, partition) => topics.value?.get(topic)?.compaction?.partitions?.[partition]?.waiting ?? 0, accessStatus.value),
+    ...groupProblems(allGroups().filter(({ isKnown }) => isKnown), blockedLag, accessStatus.value),
     ...tokenProblems(accessStatus.current?.secrets ?? []),
   ];
 }

@@ -10,7 +10,7 @@ import { drawJourney } from "./journey.js";
 import { readMessage } from "./message.js";
 import { empty } from "./parts.js";
 import { redraw } from "./redraw.js";
-import { may } from "./rights.js";
+import { may, mayPerhaps } from "./rights.js";
 import { address } from "./router.js";
 
 /** @typedef {import("./types.d.ts").Ack} Ack */
@@ -70,7 +70,7 @@ function form(topic) {
     event.preventDefault();
     publish(topic);
   };
-  const names = userTopics().map(({ name }) => name).filter((name) => name.includes(topic)).slice(0, SUGGESTIONS_MAX);
+  const names = userTopics().map(({ name }) => name).filter((name) => name.includes(topic) && mayPerhaps("publish", name)).slice(0, SUGGESTIONS_MAX);
   // A text area turns carriage returns into line feeds. The draft keeps them until the value is edited.
   const shownValue = draft.value.replace(/\r\n?/g, "\n");
   return h("form", { class: "card publish", onsubmit: submit },
@@ -110,8 +110,8 @@ export default {
     [draft, journey] = [emptyDraft(), null];
   },
   draw() {
-    target.topic ??= userTopics()[0]?.name ?? null;
-    if (target.topic === null && topics.value) return empty("There is no topic to publish to", h("a", { href: "#/topics" }, "Create the first one"));
+    target.topic ??= userTopics().find(({ name }) => mayPerhaps("publish", name))?.name ?? null;
+    if (target.topic === null && topics.value) return empty("There is no topic to publish to", mayPerhaps("create") && h("a", { href: "#/topics" }, "Create one"));
     const topic = target.topic?.trim() ?? "";
     const state = cluster.value;
     const scene = state && clusterScene(state);

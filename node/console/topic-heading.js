@@ -17,12 +17,22 @@ export function topicHeading(topic, current, buttons) {
   return h("div", { class: "heading" },
     h("h1", { class: "tabbed" }, h("a", { href: "#/topics" }, "Topics"), " / ", topic, isInternal && h("small", {}, " internal: the positions of Kafka's groups")),
     h("div", { class: "tabs" },
-      !isInternal && h("a", { href: address(["topics", topic]), "aria-current": current === "messages" && "page" }, "Messages"),
+      !isInternal && may("subscribe", topic) !== false && h("a", { key: "messages", href: address(["topics", topic]), "aria-current": current === "messages" && "page" }, "Messages"),
       !isInternal && may("subscribe", topic) && h("a", { key: "keys", href: address(["topics", topic, "keys"]), "aria-current": current === "keys" && "page" }, "Keys"),
-      h("a", { href: address(["topics", topic, "details"]), "aria-current": current === "details" && "page" }, "Details")),
+      h("a", { key: "details", href: address(["topics", topic, "details"]), "aria-current": current === "details" && "page" }, "Details")),
     !isInternal && may("subscribe", topic) && h("button", { key: "key", type: "button", onclick: () => lookUpKey(topic) }, "Look up a key ..."),
     buttons,
     !isInternal && may("publish", topic) && h("a", { key: "publish", class: "button primary", href: address(["publish", topic]) }, "Publish"));
+}
+
+/**
+ * Only the text, without the right to read the messages.
+ * @param {string} topic
+ * @param {string} href
+ * @param {string} text
+ */
+export function linkToMessages(topic, href, text) {
+  return topic === INTERNAL_TOPIC || may("subscribe", topic) === false ? text : h("a", { href }, text);
 }
 
 /**

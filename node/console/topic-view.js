@@ -13,7 +13,7 @@ import { address } from "./router.js";
 import { table } from "./table.js";
 import { changeTopic, deleteTopic, purgeTopic } from "./topic-dialogs.js";
 import { INTERNAL_TOPIC, figuresOf } from "./topic-figures.js";
-import { downNotice, topicHeading } from "./topic-heading.js";
+import { downNotice, linkToMessages, topicHeading } from "./topic-heading.js";
 import { PARTITIONERS, partitionerOf } from "./topic-settings.js";
 import { openTransactions } from "./transactions.js";
 import { SIZES, writeAmount } from "./units.js";
@@ -70,7 +70,7 @@ function replicasCell({ replicas }) {
 
 /** @type {import("./table.js").Column<PartitionRow>[]} */
 const COLUMNS = [
-  { title: "Partition", value: ({ partition }) => partition, cell: ({ partition }) => h("a", { href: address(["topics", name], { partition }) }, `Partition ${partition}`) },
+  { title: "Partition", value: ({ partition }) => partition, cell: ({ partition }) => linkToMessages(name, address(["topics", name], { partition }), `Partition ${partition}`) },
   { title: "Leader", value: ({ leader, stored }) => (stored === null ? null : leader), cell: ({ leader, stored }) => (stored === null || leader === null ? h("span", { class: "bad" }, "none") : peerLink(leader)) },
   { title: "Replicas", isMinor: true, value: ({ replicas }) => replicas.map(({ label }) => label).join(), cell: replicasCell },
   { title: "Offsets", isNumber: true, isMinor: true, value: ({ published }) => published,
@@ -123,7 +123,7 @@ function buttons(topic) {
 function groups() {
   if (name === INTERNAL_TOPIC) return null;
   const rows = allGroups().filter(({ topic }) => topic === name);
-  const gaps = may("subscribe", name) === false ? [`You may not read the groups of ${name}.`] : groupGaps(name);
+  const gaps = may("subscribe", name) === false && may("observe", name) === false ? [`You may not read the groups of ${name}.`] : groupGaps(name);
   return h("section", {},
     h("h2", {}, "Groups"),
     notices(gaps),
@@ -147,6 +147,7 @@ export default {
     return h("div", { class: "sections" },
       topicHeading(name, "details", buttons(topic)),
       staleNotice(details),
+      name !== INTERNAL_TOPIC && may("subscribe", name) === false && h("p", { class: "hint" }, `You may not read the messages of ${name}.`),
       downNotice(down, "Their messages cannot be counted, and publishes to them fail."),
       figures([
         ["Messages", stored === null ? unknown() : count(stored)],

@@ -5,6 +5,7 @@ import { h } from "./dom.js";
 import { count, counted, keptText, listed } from "./format.js";
 import { allGroups, areKafkaGroupsKnown } from "./group-data.js";
 import { command, empty, loading, notices, rateCell, staleNotice, unknown } from "./parts.js";
+import { mayPerhaps } from "./rights.js";
 import { address } from "./router.js";
 import { listFilter, listFilterField, table } from "./table.js";
 import { createTopic } from "./topic-dialogs.js";
@@ -43,7 +44,8 @@ export default {
   draw() {
     if (!topics.value) return loading(topics, "Reading the topics ...");
     const all = userTopics();
-    const create = h("button", { type: "button", class: "primary", onclick: createTopic }, "Create a topic");
+    const create = mayPerhaps("create") && h("button", { type: "button", class: "primary", onclick: createTopic }, "Create a topic");
+    if (all.length === 0 && !create) return [staleNotice(topics), empty("There are no topics that you may use")];
     if (all.length === 0) return [staleNotice(topics), empty("There are no topics yet", h("p", {}, create), h("p", {}, "Or in a terminal:"), command("hcube topic create orders --partitions 4"))];
     const filter = listFilter();
     const found = all.filter(({ name }) => name.toLowerCase().includes(filter));

@@ -1,6 +1,6 @@
 // Open transactions: the messages that wait behind them, and the button that aborts one.
 
-import { splitOwner } from "./access.js";
+import { splitOwner, withOwner } from "./access.js";
 import { request } from "./api.js";
 import { accessStatus, topics, transactions } from "./data.js";
 import { ask } from "./dialogs.js";
@@ -8,7 +8,7 @@ import { h } from "./dom.js";
 import { count, counted, duration, listed, plural } from "./format.js";
 import { refreshGroups } from "./group-data.js";
 import { hiddenMessages } from "./holes.js";
-import { may } from "./rights.js";
+import { mayAbort } from "./rights.js";
 import { address } from "./router.js";
 
 /** @typedef {import("./types.d.ts").Transaction} Transaction */
@@ -64,7 +64,7 @@ function openIn(name, only) {
 export function waitingNotice({ topic, partition = null }, waiting, effect) {
   if (waiting === 0) return null;
   const [oldest, ...others] = openIn(topic, partition);
-  const cause = oldest ? ["transaction ", h("a", { href: address(["topics", topic, "details"]) }, h("bdi", {}, oldest.id)), others.length > 0 && ` and ${count(others.length)} more`] : "an open transaction";
+  const cause = oldest ? ["transaction ", h("a", { href: address(["topics", topic, "details"]) }, h("bdi", {}, withOwner(oldest.id, accessStatus.value))), others.length > 0 && ` and ${count(others.length)} more`] : "an open transaction";
   return h("p", { class: "notice" }, `${counted(waiting, "message")} ${plural(waiting, "waits", "wait")} behind `, cause, `. ${effect}`);
 }
 
@@ -72,7 +72,7 @@ export function waitingNotice({ topic, partition = null }, waiting, effect) {
 function abort({ id, topics: written }) {
   ask({
     title: "Abort the transaction?",
-    text: () => h("p", {}, "The messages that ", h("bdi", { class: "mono" }, id), ` has not committed to ${listed(written.map(({ topic }) => topic))} are discarded, and its producer gets an error. Readers continue with the messages behind them.`),
+    text: () => h("p", {}, "The messages that ", h("bdi", { class: "mono" }, withOwner(id, accessStatus.value)), ` has not committed to ${listed(written.map(({ topic }) => topic))} are discarded, and its producer gets an error. Readers continue with the messages behind them.`),
     action: "Abort",
     isDangerous: true,
     run: async () => {
@@ -98,7 +98,7 @@ export function openTransactions(name) {
     const where = `${plural(partitions.length, "partition", "partitions")} ${listed(partitions.map(String))}`;
     return h("p", { key: id, class: "notice with-button" },
       h("span", {}, h("bdi", { class: "mono" }, ownId), owner && ` of ${owner}`, ` began ${duration(age / 1000)} ago, and writes to ${where}. ${end}`),
-      phase === "open" && may("publish", name) && h("button", { type: "button", onclick: () => abort(one) }, "Abort ..."));
+      phase === "open" && mayAbort(id, name) && h("button", { type: "button", onclick: () => abort(one) }, "Abort ..."));
   });
   return h("section", { key: "transactions", "aria-label": "Open transactions" },
     h("h2", {}, "Open transactions"),

@@ -22,6 +22,8 @@ export interface AccessStatus {
   observes: boolean;
   inspects: boolean;
   secrets: Secret[];
+  /** By token and right. */
+  token_rights?: Record<string, Record<string, string[]>>;
 }
 
 export interface User {

@@ -8,6 +8,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
 import { chromium } from "playwright-core";
@@ -104,6 +105,11 @@ export function launchBrowser() {
 export async function openPage(browser, options = {}) {
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
   context.setDefaultTimeout(TIMEOUT);
+  if (process.env.HCUBE_CONSOLE_FILES) {
+    // `serve` has no TLS.
+    await context.route(/^https:.*\/console\/[\w-]+\.(js|css)$/, (route) =>
+      route.fulfill({ path: fileURLToPath(new URL(`../../node/console/${route.request().url().split("/").at(-1)}`, import.meta.url)) }));
+  }
   const page = await context.newPage();
   /** @type {string[]} */
   const errors = [];

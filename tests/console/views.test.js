@@ -248,7 +248,7 @@ test("an outage names its topics, and no view draws their figures", { timeout: 6
   assert.deepEqual([listed.code, listed.stdout.includes(narrow), listed.stderr.includes("wide")], [1, true, true]);
   await page.getByRole("row", { name: /^reader\d+ Kafka narrow\d+ 0 / }).first().waitFor();
   await page.getByRole("link", { name: "audit" }).click();
-  await page.getByRole("group", { name: "Behind" }).getByText("unknown").waitFor();
+  await page.getByRole("group", { name: "Lag" }).getByText("unknown").waitFor();
   await open(page, "#/topics");
   await page.getByRole("row", { name: /^wide unknown unknown \d+ of 16 down/ }).waitFor();
   await open(page, "#/problems");
