@@ -10,11 +10,15 @@ import time
 import uuid
 from contextlib import suppress
 from pathlib import Path
+from threading import Lock
 from typing import Any
 
 from outcomes import Mismatch, Unavailable
 
 PEERS = 5
+REPLICAS = 3
+# From a client port to the administration port of its peer.
+ADMIN_OFFSET = 200
 # What precedes the names of the first tenant's groups for others.
 FIRST = "TOKEN5.first.."
 EXIT_NOT_FOUND = 3
@@ -30,6 +34,8 @@ class Cluster:
         self.has_tls = has_tls or has_tenants
         self.has_tenants = has_tenants
         self.archive = ["--archive", str(directory / "archive"), "--interval", "2s", "--window", "30s"]
+        # All sequences share the settings of the archive.
+        self.archive_lock = Lock()
         self.tls: ssl.SSLContext | None = None
         # The file with the token of each sender. That of most requests has the empty name.
         self.token_files = dict.fromkeys(["", "observer", "administrator"], self.local / "token")

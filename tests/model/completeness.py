@@ -14,14 +14,17 @@ DOCS = HERE.parent.parent / "docs"
 SENT_BY = {
     "append-copy": "Fetch ListOffsets",
     "backup": "takeCut",
+    "change-acl": "CreateAcls DeleteAcls DescribeAcls",
     "commit-offsets": "FindCoordinator OffsetCommit",
     "compact": "IncrementalAlterConfigs",
     "consume-kafka": "OffsetFetch JoinGroup SyncGroup Heartbeat LeaveGroup DescribeGroups ConsumerGroupHeartbeat ConsumerGroupDescribe",
     "create": "CreateTopics",
+    "declare-user": "AlterUserScramCredentials DescribeUserScramCredentials",
     "delete": "DeleteTopics",
     "delete-kafka-group": "DeleteGroups",
     "end": "EndTxn",
     "grow": "CreatePartitions",
+    "look": "DescribeConfigs",
     "publish": "ApiVersions Metadata Produce",
     "purge": "DeleteRecords",
     "transact": "InitProducerId AddPartitionsToTxn",
@@ -33,13 +36,11 @@ LEFT_OUT = {
         "health ready openApi describeCluster assessHealth listDisks measureLoad "
         "planCluster listConnections describeSettings DescribeCluster",
     "reports bytes, which depend on the storage format": "measureTopic DescribeLogDirs",
-    "only with --tls or --tenants": "checkAccess exchangeToken SaslHandshake SaslAuthenticate",
+    "only with --tls or --tenants": "exchangeToken SaslHandshake SaslAuthenticate",
     "has a constant response": "ListPartitionReassignments DescribeClientQuotas AlterClientQuotas",
-    "users have no HTTP, which the views need; tests/kafka/acls.py compares their rights with Kafka":
-        "listUsers DescribeAcls CreateAcls DeleteAcls DescribeUserScramCredentials AlterUserScramCredentials",
     "a transport of the Rust client, which `hcube verify` checks": "publishStream",
     "reports ranges of offsets and timers; the model compares the number in flight": "listDeliveries",
-    "the model compares the effects of settings, and changes them incrementally": "DescribeConfigs AlterConfigs",
+    "the model changes settings incrementally": "AlterConfigs",
     "lists groups without offsets for an unspecified time": "ListGroups",
     "confluent-kafka cannot send it": "OffsetDelete DescribeProducers DescribeTransactions ListTransactions",
 }

@@ -22,16 +22,32 @@ def existing(c: Context, topic: str, group: str) -> tuple[str, Topic]:
     return name, state
 
 
+def options(fields: dict[str, Any]) -> list[str]:
+    """The options of the command for the fields of a request."""
+
+    def option(name: str, value: Any) -> str:
+        if not name.endswith("_ms"):
+            return f"--{name}={value}"
+        times = value if isinstance(value, list) else [value]
+        return f"--{name.removesuffix('_ms')}={','.join(f'{ms}ms' for ms in times)}"
+
+    return [option(*field) for field in fields.items()]
+
+
+def put(c: Context, name: str, group: str, fields: dict[str, Any], via: str) -> None:
+    if via == "http":
+        c.http.call("putGroup", name, group, body=fields)
+    else:
+        c.command("group", "create", name, group, *options(fields))
+
+
 @operation(2, topic=TOPICS, group=GROUPS, start=("earliest", "latest"), via=OWN_VIAS)
 def create_group(c: Context, topic: str, group: str, start: str, via: str) -> None:
     name, state = c.topic(topic)
     require(group not in state.groups)
-    order = "partition" if group == "ordered" else "none"
-    if via == "http":
-        c.http.call("putGroup", name, group, body={"order": order, "from": start, "lease_ms": 3_600_000, "attempts": 1000, "backoff_ms": [1]})
-    else:
-        c.command("group", "create", name, group, "--order", order, "--from", start, "--lease=1h", "--attempts=1000", "--backoff=1ms")
-    state.groups[group] = Group()
+    settings: dict[str, object] = {"order": "partition" if group == "ordered" else "none", "lease_ms": 3_600_000, "attempts": 1000, "backoff_ms": [1]}
+    put(c, name, group, settings | {"from": start}, via)
+    state.groups[group] = Group(settings)
     for message in state.visible() if start == "latest" else []:
         message.groups[group] = "done"
 

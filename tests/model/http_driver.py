@@ -8,7 +8,7 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import urlencode
 
-from cluster import Cluster
+from cluster import ADMIN_OFFSET, Cluster
 from model import Record
 from outcomes import Mismatch, Unavailable
 
@@ -28,6 +28,16 @@ def unpadded(value: str) -> str:
 def record_of(message: Any) -> Record:
     value = None if NULL_HEADER in message.get("headers", {}) else unpadded(message["value"])
     return Record(message["partition"], message["offset"], message.get("key"), value)
+
+
+def settings_of(topic: Any) -> dict[str, str]:
+    """The settings in the description of a topic, under Kafka's names. No retention is -1."""
+    numbers = {
+        "retention.ms": topic["retention"]["age_ms"] or -1,
+        "retention.bytes": topic["retention"]["bytes"] or -1,
+        "max.message.bytes": topic.get("max_message_bytes"),
+    }
+    return dict(topic.get("settings", {})) | {name: str(number) for name, number in numbers.items() if number}
 
 
 def line_of(key: str | None, value: str | None, **fields: object) -> str:
@@ -66,11 +76,21 @@ class Http:
         query: dict[str, Any] | None = None, port: int | None = None, accepted: str = "",
     ) -> Any:
         """`names` fill the path. A body of type `str` is NDJSON. Returns `None` for the error code `accepted`."""
+        if operation not in served_routes(self.cluster):
+            raise Mismatch(operation, "the peers do not serve it")
         method, template = served_routes(self.cluster)[operation]
         path = re.sub(r"\{\w+\}", "{}", template).format(*names) + (f"?{urlencode(query)}" if query else "")
+        return self.send(operation, method, path, body, headers, port or random.choice(self.cluster.ports), accepted)
+
+    def administer(self, method: str, path: str, body: object = None) -> Any:
+        """Sends a request to an administration port, which serves no list of its operations."""
+        port = random.choice(self.cluster.ports) + ADMIN_OFFSET
+        token = self.cluster.token_files["administrator"].read_text().strip()
+        return self.send("/".join(path.split("/")[:4]), method, path, body, {"authorization": f"Bearer {token}"}, port, "")
+
+    def send(self, subject: str, method: str, path: str, body: object, headers: dict[str, str] | None, port: int, accepted: str) -> Any:
         kind = "application/x-ndjson" if isinstance(body, str) else "application/json"
         content = body if body is None or isinstance(body, str) else json.dumps(body)
-        port = port or random.choice(self.cluster.ports)
         if port not in self.connections:
             self.connections[port] = connect(self.cluster, port)
         try:
@@ -85,7 +105,7 @@ class Http:
         if response.status < 300:
             return json.loads(text) if "json" in response.getheader("content-type", "") else text
         if json.loads(text)["code"] != accepted:
-            raise Mismatch(operation, f"{method} {path}: {text}")
+            raise Mismatch(subject, f"{method} {path}: {text}")
         return None
 
     def read(self, topic: str) -> list[Record]:

@@ -18,7 +18,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient
 from http_driver import padded, unpadded
 from model import Record
-from outcomes import Unavailable
+from outcomes import Unavailable, expect
 
 TIMEOUT = 60
 TRANSACTION_SECONDS = 900
@@ -58,7 +58,7 @@ def send(producer: Producer, topic: str, partition: int, pairs: list[tuple[str |
 
 
 class Kafka:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, sender: str = "") -> None:
         self.settings: dict[str, Any] = {
             "bootstrap.servers": ",".join(f"127.0.0.1:{port}" for port in cluster.ports[:PEERS]),
             "allow.auto.create.topics": False,
@@ -72,12 +72,23 @@ class Kafka:
                 "ssl.ca.location": str(cluster.local / "ca.crt"),
                 "sasl.mechanism": "PLAIN",
                 "sasl.username": "model",
-                "sasl.password": cluster.token(),
+                "sasl.password": cluster.token(sender),
             }
 
     def admin(self, method: str, request: object) -> list[Any]:
         client = AdminClient(self.settings)
-        return [future.result() for future in getattr(client, method)(request, request_timeout=TIMEOUT).values()]
+        futures = getattr(client, method)(request, request_timeout=TIMEOUT)
+        return [future.result() for future in (futures.values() if isinstance(futures, dict) else [futures])]
+
+    def log_in(self, mechanism: str, user: str, password: str) -> None:
+        errors: list[KafkaError] = []
+        login: dict[str, Any] = {"sasl.mechanism": mechanism, "sasl.username": user, "sasl.password": password, "error_cb": errors.append}
+        client = AdminClient(self.settings | login)
+        future = client.describe_cluster(request_timeout=TIMEOUT)
+        while not future.done():
+            client.poll(0.05)
+            expect("refused logins", [error.str() for error in errors if error.name() == "_AUTHENTICATION"], [])
+        future.result()
 
     def producer(self, compression: str) -> Producer:
         return Producer(self.settings | {"enable.idempotence": True, "compression.type": compression})

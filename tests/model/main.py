@@ -14,8 +14,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import account_operations
 import completeness
 import group_operations  # noqa: F401 (registers operations)
+import setting_operations  # noqa: F401 (registers operations)
 import tenant_operations
 import transfer_operations  # noqa: F401 (registers operations)
 from cluster import Cluster
@@ -61,6 +63,7 @@ def parse_options() -> argparse.Namespace:
     if not (options.seeds or options.minutes or options.replay or options.completeness):
         parser.error("give --seeds, --minutes, --replay or --completeness")
     options.without += [] if options.tenants else tenant_operations.NAMES
+    options.without += [] if options.tenants or options.tls else account_operations.NAMES
     return options
 
 

@@ -35,6 +35,7 @@ class Message:
 class Group:
     """A group of hcube. Deleted messages of an open transaction may count as expired or not."""
 
+    settings: dict[str, object]
     expired_min: int = 0
     expired_max: int = 0
 
@@ -63,6 +64,11 @@ class Topic:
     has_deletions: bool = False
     # In how many partitions the second tenant has committed the offset 0. With 0, it has no groups here.
     shared_partitions: int = 0
+    # What was declared, under Kafka's names.
+    settings: dict[str, str] = field(default_factory=dict)
+    partitioner: str = "xxh3"
+    # The replication factor that a Kafka client has declared, or 0. The real one is always 3.
+    factor: int = 0
 
     def append(self, message: Message) -> None:
         self.messages.append(message)
@@ -150,7 +156,9 @@ class Topic:
 
     def copy(self) -> "Topic":
         """The committed messages, numbered from 0. Each group continues with its oldest unfinished message."""
-        copy = Topic(self.partitions, self.is_compacted, shared_partitions=self.shared_partitions, groups={name: Group() for name in self.groups})
+        copy = Topic(self.partitions, self.is_compacted, shared_partitions=self.shared_partitions, partitioner=self.partitioner)
+        copy.settings = dict(self.settings)
+        copy.groups = {name: Group(dict(group.settings)) for name, group in self.groups.items()}
         for partition in range(self.partitions):
             finished = set(self.groups)
             for offset, message in enumerate(m for m in self.stored(partition) if m.state == "committed"):
@@ -171,7 +179,38 @@ class Transaction:
 
 
 @dataclass
+class Token:
+    secret: str
+    expires_at_ms: int | None
+    # Pairs of a right and a topic pattern.
+    rights: set[tuple[str, str]]
+
+
+class Acl(NamedTuple):
+    """Of a user, on the topics with a name or a prefix."""
+
+    principal: str
+    permission: str
+    operation: str
+    name: str
+    prefixed: bool
+
+
+@dataclass
+class Accounts:
+    """All names are those in the hypercube."""
+
+    tokens: dict[str, Token] = field(default_factory=dict)
+    # By user and mechanism.
+    passwords: dict[str, dict[str, str]] = field(default_factory=dict)
+    acls: set[Acl] = field(default_factory=set)
+    # By tenant and field.
+    quotas: dict[str, dict[str, int]] = field(default_factory=dict)
+
+
+@dataclass
 class Model:
+    accounts: Accounts = field(default_factory=Accounts)
     topics: dict[str, Topic] = field(default_factory=dict)
     transactions: dict[str, Transaction] = field(default_factory=dict)
     time: int = 0

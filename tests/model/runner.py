@@ -5,9 +5,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from threading import Condition
 
+import accounts
 import views
 from cluster import Cluster
 from confluent_kafka import KafkaException
@@ -125,6 +127,7 @@ class Runner:
             for watch in c.watches.values():
                 watch.is_paused = False
             views.compare(c, c.model.topics, views.AT_END)
+            accounts.compare(c)
         except Mismatch as mismatch:
             run.mismatch = mismatch.with_traceback(None)
         except Unavailable as error:
@@ -135,6 +138,8 @@ class Runner:
             else:
                 run.mismatch = Mismatch(error.args[0].name(), str(error))
         finally:
+            with suppress(Mismatch, Unavailable):
+                accounts.remove(c)
             c.close()
         if run.mismatch and c.model.transactions and time.monotonic() - start > TRANSACTION_SECONDS:
             return Run(run.steps, abandoned="a transaction may have timed out")

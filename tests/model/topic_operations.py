@@ -1,8 +1,6 @@
 """Operations on whole topics, and on the peers."""
 
-from typing import Any
-
-from confluent_kafka import OFFSET_END, TopicPartition
+from confluent_kafka import OFFSET_END, KafkaException, TopicPartition
 from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented, but not in __all__
     AlterConfigOpType,
     ConfigEntry,
@@ -11,6 +9,7 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented,
 )
 from confluent_kafka.cimpl import NewPartitions, NewTopic
 from context import Context
+from http_driver import settings_of
 from message_operations import expect_aborted
 from model import Topic, records
 from outcomes import expect, require
@@ -36,24 +35,36 @@ def configure(c: Context, topic: str, via: str, settings: dict[str, str]) -> Non
         entries = [ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET) for key, value in settings.items()]
         c.kafka.admin("incremental_alter_configs", [ConfigResource(ResourceType.TOPIC, name, incremental_configs=entries)])
 
-    def holds(found: Any) -> bool:
-        return bool(settings.items() <= (found["settings"] | {"retention.ms": str(found["retention"]["age_ms"] or -1)}).items())
-
-    c.await_topic(topic, holds)
+    c.model.topics[topic].settings |= settings
+    c.await_topic(topic, lambda found: settings.items() <= settings_of(found).items())
 
 
-@operation(6, topic=TOPICS, partitions=(1, 2, 3), policy=("delete", "compact"), via=VIAS)
-def create(c: Context, topic: str, partitions: int, policy: str, via: str) -> None:
-    require(topic not in c.model.topics)
-    name = c.name(topic)
-    settings = AT_REST | {"cleanup.policy": policy}
+def declare(c: Context, name: str, topic: Topic, via: str, may_be_refused: bool = False) -> bool:
+    """Returns false if it is refused because the topic exists. Kafka always refuses that."""
     if via == "http":
-        c.http.call("createTopic", name, body={"partitions": partitions, "settings": settings})
-    elif via == "command":
-        c.command("topic", "create", name, "--partitions", partitions, *options(settings))
-    else:
-        c.kafka.admin("create_topics", [NewTopic(name, partitions, config=settings)])
-    c.model.topics[topic] = Topic(partitions, policy == "compact")
+        body = {"partitions": topic.partitions, "settings": topic.settings}
+        return bool(c.http.call("createTopic", name, body=body, accepted="topic-exists" if may_be_refused else ""))
+    if via == "command":
+        return bool(c.command("topic", "create", name, "--partitions", topic.partitions, *options(topic.settings), accepted=int(may_be_refused)))
+    try:
+        c.kafka.admin("create_topics", [NewTopic(name, topic.partitions, topic.factor or -1, config=topic.settings)])
+    except KafkaException as error:
+        if error.args[0].name() != "TOPIC_ALREADY_EXISTS":
+            raise
+        return False
+    return True
+
+
+@operation(6, topic=TOPICS, partitions=(1, 2, 3), policy=("delete", "compact"), via=VIAS, factor=(0, 1, 2, 3, 5))
+def create(c: Context, topic: str, partitions: int, policy: str, via: str, factor: int) -> None:
+    """Only Kafka's protocol has a replication factor, and 0 stands for its default."""
+    require(topic not in c.model.topics)
+    state = Topic(partitions, policy == "compact", settings=AT_REST | {"cleanup.policy": policy})
+    if via == "kafka":
+        state.factor = factor
+        state.partitioner = "murmur2"
+    expect("new topic", declare(c, c.name(topic), state, via), True)
+    c.model.topics[topic] = state
     c.await_topic(topic)
 
 
@@ -87,6 +98,7 @@ def grow(c: Context, topic: str, via: str) -> None:
 @operation(0.5, topic=TOPICS, to=("crc32", "murmur2", "fnv1a"))
 def change_partitioner(c: Context, topic: str, to: str) -> None:
     c.http.call("alterTopic", c.topic(topic)[0], body={"partitioner": to})
+    c.model.topics[topic].partitioner = to
     c.await_topic(topic, lambda found: found.get("partitioner") == to)
 
 

@@ -6,10 +6,15 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
-from cluster import EXIT_NOT_FOUND, FIRST
-from confluent_kafka import ConsumerGroupTopicPartitions
+from cluster import EXIT_NOT_FOUND, FIRST, REPLICAS
+from confluent_kafka import ConsumerGroupTopicPartitions, TopicCollection
+from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented, but not in __all__
+    ConfigResource,
+    ConfigSource,
+    ResourceType,
+)
 from context import Context
-from http_driver import authorization, record_of
+from http_driver import authorization, record_of, settings_of
 from kafka_driver import checked
 from model import Topic, records, values
 from outcomes import Mismatch, Unavailable, expect
@@ -90,6 +95,33 @@ def lists(c: Context, name: str, topic: Topic) -> None:
     expect("list of topics", listed, set(map(c.name, c.model.topics)))
     found = [(it["partitions"], it.get("messages"), it.get("compacted", False)) for it in c.command("topic", "list")[0]["topics"] if it["name"] == name]
     expect("hcube topic list", found, [(topic.partitions, len(topic.committed()), topic.is_compacted)])
+
+
+def described(topic: Topic, found: Any, groups: list[Any]) -> None:
+    """hcube's own clients see what was declared, and the real replicas."""
+    expect("settings", settings_of(found), {"retention.ms": "-1", "retention.bytes": "-1"} | topic.settings)
+    expect("partitioner", found.get("partitioner", "xxh3"), topic.partitioner)
+    expect("replicas", {sum(it["votes"] for it in partition["replicas"]) for partition in found["partitions"]}, {REPLICAS})
+    for it in groups:
+        right = topic.groups[it["group"]].settings
+        expect("settings of a group", {setting: it[setting] for setting in right}, right)
+
+
+def settings(c: Context, name: str, topic: Topic) -> None:
+    described(topic, c.http.call("describeTopic", name), [c.http.call("describeGroup", name, group) for group in topic.groups])
+
+
+def command_settings(c: Context, name: str, topic: Topic) -> None:
+    described(topic, c.command("topic", "describe", name)[0], [c.command("group", "show", name, group)[0] for group in topic.groups])
+
+
+def kafka_settings(c: Context, name: str, topic: Topic) -> None:
+    """Terraform and Strimzi compare these with their files."""
+    [entries] = c.kafka.admin("describe_configs", [ConfigResource(ResourceType.TOPIC, name)])
+    own = {key: it.value for key, it in entries.items() if it.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+    expect("settings of Kafka's protocol", own, topic.settings)
+    [found] = c.kafka.admin("describe_topics", TopicCollection([name]))
+    expect("replication factor", {len(partition.replicas) for partition in found.partitions}, {topic.factor or REPLICAS})
 
 
 def estimate(topic: Topic, low: int, high: int) -> range:
@@ -193,6 +225,9 @@ VIEWS = {
     "commits": View(commits),
     "kafka-lag": View(kafka_lag),
     "owners": View(owners),
+    "settings": View(settings),
+    "command-settings": View(command_settings, ON_REQUEST),
+    "kafka-settings": View(kafka_settings, ON_REQUEST),
     "kafka-reads": View(kafka_reads, ON_REQUEST),
     "kafka-commits": View(kafka_commits, ON_REQUEST),
     "command-reads": View(command_reads, ON_REQUEST),
