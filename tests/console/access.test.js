@@ -124,7 +124,7 @@ test("an administrator sees the rights of tokens, and problems with the owners o
   await hypercube.hcube("token", "create", "k1", "--can", "subscribe", "--topics", "jobs", "--can", "publish", "--topics", "done.*");
   await hypercube.hcube("group", "create", "jobs", "g", "--owner", "token:k1");
   await hypercube.hcube("publish", "jobs", "missed");
-  await hypercube.hcube("topic", "purge", "jobs", "--yes");
+  await hypercube.hcube("topic", "purge", "jobs");
   const { page, errors, show } = await openWith(await readFile(`${hypercube.environment.HCUBE_LOCAL_DIR}/token`, "utf8"), "access");
   const rights = await page.getByRole("row", { name: /^k1/ }).getByRole("cell").first().innerText();
   assert.deepEqual(rights.split("\n").sort(), ["publish: done.*", "subscribe: jobs"]);
@@ -139,7 +139,7 @@ test("an administrator sees the rights of tokens, and problems with the owners o
   }
   assert.deepEqual(errors, []);
   await page.context().close();
-  await hypercube.hcube("topic", "delete", "jobs", "--yes");
+  await hypercube.hcube("topic", "delete", "jobs");
 });
 
 test("the time of a key has one line and the usual form", async () => {
