@@ -4,7 +4,7 @@ import { rightLines } from "./access.js";
 import { get } from "./api.js";
 import { accessStatus } from "./data.js";
 import { h } from "./dom.js";
-import { time } from "./format.js";
+import { fullTime } from "./format.js";
 import { command, loading, staleNotice } from "./parts.js";
 import { Poll } from "./poll.js";
 import { listFilter, listFilterField, table } from "./table.js";
@@ -21,6 +21,11 @@ function section(label, titles, all) {
   return h("section", { key: label },
     h("h2", {}, label),
     rows.length > 0 ? table({ label, rows, columns, key: ({ index }) => String(index), prefix: label.toLowerCase() }) : h("p", { class: "hint" }, "None."));
+}
+
+/** With its date, so that the texts sort by time. @param {number} ms */
+function time(ms) {
+  return fullTime(ms).replace(/\.\d+$/, "");
 }
 
 function usersAndAcls() {

@@ -98,8 +98,9 @@ def lists(c: Context, name: str, topic: Topic) -> None:
 
 
 def described(topic: Topic, found: Any, groups: list[Any]) -> None:
-    """hcube's own clients see what was declared, and the real replicas."""
-    expect("settings", settings_of(found), {"retention.ms": "-1", "retention.bytes": "-1"} | topic.settings)
+    """hcube's own clients see what was declared, with the real replicas and the retention that is in effect."""
+    forever = {"retention.ms": "-1", "retention.bytes": "-1"}
+    expect("settings", settings_of(found), forever | topic.settings | (forever if topic.settings["cleanup.policy"] == "compact" else {}))
     expect("partitioner", found.get("partitioner", "xxh3"), topic.partitioner)
     expect("replicas", {sum(it["votes"] for it in partition["replicas"]) for partition in found["partitions"]}, {REPLICAS})
     for it in groups:
