@@ -1,6 +1,6 @@
 //! Changes of the ACLs of Kafka's users. [`crate::accounts::UserList`] lists them.
 
-use hcube_core::access::{Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME, UserName};
+use hcube_core::access::{Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME};
 use hcube_core::topic::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,7 @@ impl AclBinding {
         let acl = self.parse()?;
         let Acl { principal, resource, name, operation, .. } = &acl;
         let is_all = name == "*" && !self.prefixed;
-        let detail = if principal != "User:*" && principal.parse::<UserName>().is_err() {
+        let detail = if !acl.is_for_users() {
             format!(
                 "ACLs apply only to users, and \"{principal:.100}\" is none; write User:NAME, or use `hcube token alter` or `hcube block`"
             )
