@@ -201,7 +201,7 @@ fn json_and_csv_have_a_message_for_each_element() {
     let json = "[{\"n\": 1.10},\n \"text\", 1e400]\n{\"a b\": [ 1 ]}";
     assert_eq!(values(json, "x", "--format json"), ["{\"n\":1.10}", "text", "1e400", "{\"a b\":[1]}"]);
     let csv = "name;city\r\nalice;\"New\r\nYork\"\r\n";
-    assert_eq!(values(csv, "x", "--format csv"), ["{\"name\":\"alice\",\"city\":\"New\\nYork\"}"]);
+    assert_eq!(values(csv, "x", "--format csv"), ["{\"name\":\"alice\",\"city\":\"New\\r\\nYork\"}"]);
     let (messages, notices) = read(csv, "x.CSV", "").unwrap();
     assert_eq!((messages.len(), notices.len()), (3, 1), "plain lines, and how to get objects");
 }

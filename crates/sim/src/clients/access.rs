@@ -1,9 +1,8 @@
-//! A client that changes the access rules: it blocks identities and creates static tokens, users and ACLs, and removes them later.
+//! A client that changes the access rules: it blocks identities and creates static tokens, users, ACLs and quotas, and removes them later.
 
 use std::collections::VecDeque;
 
 use hcube_broker::{Answer, Error, RequestId};
-use hcube_core::feature;
 
 use crate::invariants::access::AccessEntry;
 use crate::invariants::violated;
@@ -49,9 +48,7 @@ impl AccessClient {
         let Some(at) = pick(&mut sim.streams.clients, targets) else { return };
         let request = change.entry.request(change.adds);
         // Like a node, which refuses the request while it knows a lower level.
-        if matches!(change.entry, AccessEntry::User(_) | AccessEntry::Acls(_))
-            && sim.machines[at].peer().is_none_or(|peer| peer.meta().feature_level < feature::ACCOUNTS)
-        {
+        if sim.machines[at].peer().is_none_or(|peer| peer.meta().feature_level < change.entry.level()) {
             return;
         }
         let id = sim.send_request(at, request, TIMEOUT_MS);
@@ -68,10 +65,19 @@ impl AccessClient {
             return change(*oldest, false);
         }
         self.next += 1;
-        let kinds = [AccessEntry::Block, AccessEntry::Token, AccessEntry::Acls, AccessEntry::User];
-        let usable = if sim.newest_meta().feature_level < feature::ACCOUNTS { 2 } else { 4 };
-        let of_kind = kinds[(self.next % usable) as usize];
-        change(of_kind(self.next), true)
+        let kinds = [
+            AccessEntry::Block,
+            AccessEntry::Token,
+            AccessEntry::Acls,
+            AccessEntry::User,
+            AccessEntry::Right,
+            AccessEntry::Quota,
+            AccessEntry::KafkaQuota,
+        ];
+        let level = sim.newest_meta().feature_level;
+        let usable: Vec<_> =
+            kinds.iter().map(|kind| kind(self.next)).filter(|entry| entry.level() <= level).collect();
+        change(usable[usize::try_from(self.next).expect("small") % usable.len()], true)
     }
 
     /// Whether the client waits for the response to this request.

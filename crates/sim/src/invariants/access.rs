@@ -7,9 +7,11 @@ use std::sync::Arc;
 use hcube_broker::{Peer, Request};
 use hcube_core::access::{
     Access, AccessAction, AccessChange, AccountChange, Accounts, Acl, AclOperation, AclPattern,
-    AclPermission, AclResource, AdmittedNamespaces, Grantee, NameOwner, Principal, Quota, Quotas, Resource,
-    ScramCredential, ScramMechanism, StaticToken, TopicPattern, UserName, Verb,
+    AclPermission, AclResource, AdmittedNamespaces, ClientQuotaChange, ClientQuotaKey, Grantee, NameOwner,
+    Principal, Quota, QuotaChange, Quotas, Resource, Right, RightsChange, ScramCredential, ScramMechanism,
+    StaticToken, TokenSecret, TopicPattern, UserName, Verb, rights_for,
 };
+use hcube_core::feature;
 use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
 
@@ -31,16 +33,28 @@ pub(crate) fn set_quotas() -> AccessChange {
     }
 }
 
-/// A block, a static token, a user or its ACLs with this number. Each is added once, and removed later.
+/// A block, a static token, a user, its ACLs, a right or a quota with this number. Each is added once, and removed later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AccessEntry {
     Block(u64),
     Token(u64),
     User(u64),
     Acls(u64),
+    /// The right of a token to publish, beside that to read another topic.
+    Right(u64),
+    Quota(u64),
+    KafkaQuota(u64),
 }
 
 impl AccessEntry {
+    /// The feature level that its changes need.
+    pub fn level(self) -> u32 {
+        match self.request(true) {
+            Request::ChangeAccounts(change) => change.level(),
+            _ => feature::BASE,
+        }
+    }
+
     fn identity(number: u64) -> Grantee {
         format!("blocked/{number}").parse().expect("a valid identity")
     }
@@ -103,6 +117,33 @@ impl AccessEntry {
             }
             Self::Acls(number) if adds => accounts(AccountChange::AddAcls(Self::acls(number))),
             Self::Acls(number) => accounts(AccountChange::RemoveAcls(Self::acls(number))),
+            Self::Right(number) => {
+                let of = |right, topic: &str| rights_for([right], &[TopicPattern::Prefix(topic.to_owned())]);
+                let mut rights = of(Right::Publish, "b");
+                if !adds {
+                    let change = RightsChange { remove: rights, ..RightsChange::default() };
+                    return accounts(AccountChange::AlterToken(Self::token(number), change));
+                }
+                rights.extend(of(Right::Subscribe, "a"));
+                let secret = TokenSecret { sha256: [8; 32], expires_at_ms: None };
+                accounts(AccountChange::PutToken(Self::token(number), secret, rights))
+            }
+            Self::Quota(number) => {
+                let change = QuotaChange { topics: Some(adds.then_some(9)), ..QuotaChange::default() };
+                accounts(AccountChange::AlterQuotas(
+                    QuotaChange::default(),
+                    vec![(format!("n{number}"), change)],
+                ))
+            }
+            Self::KafkaQuota(number) => {
+                let bits = adds.then_some(1f64.to_bits());
+                let change = ClientQuotaChange {
+                    user: Some(Self::user(number)),
+                    key: ClientQuotaKey::Mutations,
+                    bits,
+                };
+                accounts(AccountChange::SetClientQuotas(vec![change]))
+            }
         }
     }
 
@@ -111,6 +152,15 @@ impl AccessEntry {
             Self::Block(number) => meta.access.blocked.contains(&Self::identity(number)),
             Self::Token(number) => meta.access.tokens.contains_key(&Self::token(number)),
             Self::User(number) => meta.accounts.users.contains_key(&Self::user(number)),
+            Self::Right(number) => {
+                let rights = meta.accounts.rights_of(&meta.access, &Self::token(number));
+                check!(NAME, rights.contains_key(&Right::Subscribe), "{self:?} has lost the other one");
+                rights.contains_key(&Right::Publish)
+            }
+            Self::Quota(number) => meta.access.quotas.of(&format!("n{number}")).topics == Some(9),
+            Self::KafkaQuota(number) => {
+                meta.accounts.quotas.of(&Self::user(number), ClientQuotaKey::Mutations).is_some()
+            }
             Self::Acls(number) => {
                 let user = Principal::User(Self::user(number));
                 let may_read = |name| {

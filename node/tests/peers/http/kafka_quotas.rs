@@ -108,7 +108,7 @@ async fn quotas_are_described_as_declared_and_outlive_a_new_policy() {
         &cube,
         Method::PUT,
         "/v1/access",
-        json!({"namespaces": [], "grants": {}, "quotas": {"default": {"topics": 5}}}),
+        json!({"namespaces": [], "grants": {}, "quotas": {"default": {"requests_per_second": 5000}}}),
     )
     .await;
     let all =

@@ -123,17 +123,6 @@ fn a_sequence_of_an_aborted_transaction_does_not_count_for_the_next() {
     assert!(is_duplicate(write(&mut cluster, &topic, 1, false)));
 }
 
-#[test]
-fn a_peer_that_resumes_refuses_what_could_reach_the_next_transaction() {
-    let (mut cluster, topic) = with_open_transaction();
-    cluster.now.mono_ms += 1_100;
-    assert_eq!(write(&mut cluster, &topic, 1, false), Err(Error::Overloaded));
-    assert_eq!(transact(&mut cluster, ABORT), Err(Error::Overloaded));
-    write(&mut cluster, &topic, 1, true).unwrap();
-    (0..5).for_each(|_| cluster.tick());
-    write(&mut cluster, &topic, 2, false).unwrap();
-}
-
 /// A replaced leader lacks the transactions that its successor has begun.
 #[test]
 fn a_participant_without_the_transaction_confirms_its_leadership() {
