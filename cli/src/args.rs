@@ -488,7 +488,7 @@ mod tests {
             "hcube security acl create --allow-principal User:a --operation describe_configs --cluster --allow-host *",
             "hcube security acl delete --allow-principal a --no-confirm",
             "hcube security user ls",
-            "hcube cluster quotas alter --add producer_byte_rate=1000 --name user=a",
+            "hcube cluster quotas alter --add publish_bytes_per_second=1000 --name user=a",
             "hcube cluster quotas describe --default user",
         ] {
             assert!(parse(line).is_ok(), "{line}: {}", parse(line).unwrap_err());
@@ -577,7 +577,7 @@ mod tests {
             "hcube acl create --allow-principal a --topic t --operation read --allow-host 10.0.0.1",
             "hcube quota set token:ci",
             "hcube quota set --topics 5",
-            "hcube quota alter --name client-id=a --add producer_byte_rate=1",
+            "hcube quota alter --name user=a --add producer_byte_rate=1",
             "hcube quota alter --name user=a --add consumer_byte_rate=1",
             "hcube verify --scale 8..3",
             "hcube verify --scale 0..3",

@@ -31,6 +31,11 @@ pub async fn run(
     let admins = administration.admins();
     let mut quotas = admins.call(async |admin| admin.access_rules().await).await?.policy.quotas;
     let name = tenant.stored();
+    if name.as_ref().is_some_and(|name| name.starts_with("User:")) {
+        output.info(format_args!(
+            "Kafka's quotas of a user apply too; kafka-configs.sh shows and changes them"
+        ));
+    }
     let limits = match command {
         QuotaCommand::Set { limits: Checked(limits), .. } => limits,
         QuotaCommand::Delete { .. } => {

@@ -124,10 +124,16 @@ pub async fn run(
             print_secret(&name, &text, listed, output)
         }
         Alter { name, mode, rights: Checked(pairs), .. } => {
-            let patch = pairs.into_patch(mode, &find(&name)?.all_rights())?;
+            let before = find(&name)?.all_rights();
+            let patch = pairs.into_patch(mode, &before)?;
             let details = admins.call(async |admin| admin.alter_token(&name, &patch).await).await?;
             let mut tokens = listed(&details);
             tokens.retain(|other, _| **other == name);
+            if !patch.remove.is_empty() && tokens.values().any(|token| token.all_rights() == before) {
+                let cause =
+                    format!("token {name} has no such right, so none was removed; see `hcube token list`");
+                return Err(ExitError::not_found(cause).into());
+            }
             administration.report_open(output);
             output.document(&tokens, |tokens| table(tokens, &details.secrets, now_ms()))
         }

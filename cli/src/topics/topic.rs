@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use hcube_api::Code;
 use hcube_api::messages::Start;
 use hcube_api::topics::{
-    CompactionMode, CreateTopic, NewTopic, Partition, PatchRetention, PatchTopic, PurgeTopic,
+    CompactionMode, CreateTopic, MessageBytes, NewTopic, Partition, PatchRetention, PatchTopic, PurgeTopic,
     RetentionPolicy, TopicCompaction, TopicDescription, TopicDetails, TopicPatch, TopicSummary,
 };
 use hcube_cli_common::connection::Connection;
@@ -124,6 +124,7 @@ async fn create(client: &Client, args: CreateTopicArgs, output: &Output) -> anyh
         age_ms: retention_age.and_then(Bound::to_option),
         bytes: retention_bytes.and_then(Bound::to_option),
     };
+    check_repeated(&config, &[], [retention_age, retention_bytes], max_message_bytes)?;
     let config = with_policy(config, compact.then_some(retention), retention != RetentionPolicy::default())?;
     let settings = CreateTopic { partitions, retention, ..CreateTopic::default() };
     let mut new = NewTopic::from(settings.clone());
@@ -181,6 +182,7 @@ async fn alter(
         age_ms: retention_age.map(Bound::to_option),
         bytes: retention_bytes.map(Bound::to_option),
     };
+    check_repeated(&config, &delete_config, [retention_age, retention_bytes], max_message_bytes)?;
     let mut patch = TopicPatch::from(PatchTopic { retention, partitions });
     patch.max_message_bytes = max_message_bytes.map(Some);
     patch.partitioner = partitioner;
@@ -291,6 +293,34 @@ fn others_text(details: &TopicDetails) -> String {
             }
         });
     size.into_iter().chain(partitioner).chain(settings).chain(compaction).collect()
+}
+
+/// Refuses a setting that gets two values, from `--config`, `--delete-config` or its own option.
+fn check_repeated(
+    config: &[(String, String)],
+    deleted: &[String],
+    retention: [Option<Bound>; 2],
+    max_message_bytes: Option<MessageBytes>,
+) -> anyhow::Result<()> {
+    let text = |bound: Bound| bound.to_option().map_or("-1".to_owned(), |limit| limit.to_string());
+    let options = ["retention.ms", "retention.bytes", "max.message.bytes"].into_iter().zip(
+        retention
+            .map(|bound| bound.map(text))
+            .into_iter()
+            .chain([max_message_bytes.map(|bytes| bytes.get().to_string())]),
+    );
+    let options = options.filter_map(|(name, value)| Some((name, value?)));
+    let set = config.iter().map(|(name, value)| (name.as_str(), value.trim().to_owned()));
+    let mut values = BTreeMap::new();
+    for (name, value) in options.chain(set).chain(deleted.iter().map(|name| (name.as_str(), "-1".to_owned())))
+    {
+        let other = values.insert(name, value.clone());
+        anyhow::ensure!(
+            other.is_none_or(|other| other == value),
+            "two options give {name} different values; remove one of them"
+        );
+    }
+    Ok(())
 }
 
 /// The settings of `--config`, with the policy of `--compact` that keeps this retention in effect. `sets_limit` is whether an option
@@ -453,6 +483,19 @@ mod tests {
     fn ages_use_the_largest_exact_unit() {
         let texts = [604_800_000, 5_400_000, 1500].map(age_text);
         assert_eq!(texts, ["7d", "90m", "1500ms"]);
+    }
+
+    #[test]
+    fn a_setting_has_one_value() {
+        let is_valid = |values: &[&str], deleted: &[String], age: Option<u64>| {
+            let config: Vec<_> =
+                values.iter().map(|value| ("retention.ms".to_owned(), (*value).to_owned())).collect();
+            check_repeated(&config, deleted, [age.map(Bound::Some), None], None).is_ok()
+        };
+        assert!(is_valid(&["5000", "5000"], &[], Some(5000)));
+        assert!(!is_valid(&["5000"], &[], Some(86_400_000)));
+        assert!(!is_valid(&["7000", "8000"], &[], None));
+        assert!(!is_valid(&[], &["retention.ms".to_owned()], Some(5000)));
     }
 
     #[test]

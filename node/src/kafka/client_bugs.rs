@@ -24,6 +24,14 @@ pub(super) fn may_overtake_failed_batch(connection: &ConnectionState) -> bool {
     is_librdkafka(connection)
 }
 
+/// Whether a request for a transaction may come from KafkaJS, up to 2.2.4. It has no name, and knows only version 1 of these requests.
+///
+/// It repeats neither an end nor `AddOffsetsToTxn` after a temporary error, and offsets only after `UNKNOWN_TOPIC_OR_PARTITION`.
+/// A failed end finishes its producer, so no late one can reach a next transaction.
+pub(super) fn may_not_repeat(connection: &ConnectionState, version: i16) -> bool {
+    version == 1 && connection.software.get().is_none()
+}
+
 /// Whether the client may hang after this request, until one of its connections closes. `before` is the result for the previous one.
 /// librdkafka, in all versions up to 2.16.
 ///
@@ -56,6 +64,13 @@ mod tests {
             names.map(|name| may_overtake_failed_batch(&connection(name))),
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn only_a_client_like_kafkajs_may_not_repeat() {
+        let nameless = ConnectionState::default();
+        assert_eq!([0, 1, 2].map(|version| may_not_repeat(&nameless, version)), [false, true, false]);
+        assert!(!may_not_repeat(&connection("librdkafka/2.0.2"), 1));
     }
 
     #[test]

@@ -115,7 +115,8 @@ impl KafkaConnection {
         let (mut reader, mut writer) = tokio::io::split(socket);
         let mut frames = FrameBuffer::default();
         let redirects = ClientRedirects::new(self.shared_address.is_some());
-        let transactions = ConnectionTransactions::new(&self.stamps, &self.service.known_stamps);
+        let transactions =
+            ConnectionTransactions::new(&self.stamps, &self.service.known_stamps, &self.client.state);
         let shared = &Shared {
             login: KafkaLogin::new(&self.service, &self.client, self.user.clone()),
             throttle: Throttle::new(&self.client.limits.rates),

@@ -125,7 +125,7 @@ async fn join(
         let named = transactions.named(broker, id, producer, false).await?;
         match transactions.stamp(broker, &named, RequestLane::Changes, &participants) {
             Some(stamping) => {
-                stamping.send(broker, &named, StampedRequest::Join(participants)).await.map(drop)
+                stamping.send_change(broker, &named, StampedRequest::Join(participants), version).await
             }
             None => {
                 let change = TransactionChange::Join { producer: named.producer, participants };
@@ -210,7 +210,10 @@ pub(super) async fn end(
         let producer = (request.producer_id, request.producer_epoch);
         let named = transactions.named(broker, &request.transactional_id, producer, has_next_epoch).await?;
         if let Some(stamping) = transactions.stamp(broker, &named, RequestLane::Changes, commits) {
-            return stamping.send(broker, &named, StampedRequest::Decide { commits }).await.map(|_| None);
+            return stamping
+                .send_change(broker, &named, StampedRequest::Decide { commits }, version)
+                .await
+                .map(|()| None);
         }
         let change = TransactionChange::Decide {
             producer: named.producer,

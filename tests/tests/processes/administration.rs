@@ -121,7 +121,7 @@ fn acls_and_quotas_take_the_words_of_rpk() {
 
     machine.create_token("ci", "--can create,publish --topics *");
     machine.ok("quota set --default --requests-per-second 500");
-    machine.ok("cluster quotas alter --name user=ada --add producer_byte_rate=2000");
+    machine.ok("cluster quotas alter --name user=ada --add publish_bytes_per_second=2000");
     machine.ok("quota set User:ada --requests-per-second 7");
     let limits = |tenant: &str| {
         let quota = machine.run(&format!("quota list {tenant} -o json")).json();

@@ -112,7 +112,15 @@ impl FromRaw for QuotaPatch {
         for limit in added.chain(args.delete.iter().map(|name| Ok((name.as_str(), "none")))) {
             let (name, value) = limit?;
             let is_repeated = match name.replace('-', "_").as_str() {
-                "producer_byte_rate" | "publish_bytes_per_second" => {
+                "producer_byte_rate"
+                | "consumer_byte_rate"
+                | "request_percentage"
+                | "controller_mutation_rate" => {
+                    return Err(format!(
+                        "{name} is one of Kafka's quotas; change it with kafka-configs.sh, or use --publish-bytes-per-second or --requests-per-second"
+                    ));
+                }
+                "publish_bytes_per_second" => {
                     patch.publish_bytes_per_second.replace(parse_size(value)?).is_some()
                 }
                 "requests_per_second" => patch.requests_per_second.replace(parse_number(value)?).is_some(),
@@ -120,7 +128,7 @@ impl FromRaw for QuotaPatch {
                 "partitions" => patch.partitions.replace(parse_number(value)?).is_some(),
                 _ => {
                     return Err(format!(
-                        "there is no quota {name:?}; use producer_byte_rate, requests_per_second, topics or partitions"
+                        "there is no quota {name:?}; use publish_bytes_per_second, requests_per_second, topics or partitions"
                     ));
                 }
             };

@@ -90,6 +90,7 @@ async fn hold(
         broker.hold_offsets(&group, commits, transaction).await
     };
     held.await.map_err(|problem| match valid_stamp(&problem) {
+        Some(_) if context.transactions.may_not_repeat(version) => ErrorCode::UnknownTopicOrPartition.into(),
         // Not all clients repeat this request after the code of the others.
         Some(_) => ErrorCode::CoordinatorLoadInProgress.into(),
         None => transactions::code(&problem, false),

@@ -13,6 +13,8 @@ use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 use parking_lot::Mutex;
 
+use crate::kafka::client_bugs;
+use crate::service::access::connection::ConnectionState;
 use crate::service::broker::BrokerClient;
 use crate::service::error::valid_stamp;
 
@@ -22,6 +24,7 @@ pub(in crate::kafka) struct ConnectionTransactions {
     own: Arc<Mutex<Remembered>>,
     /// Those of all connections.
     known: Arc<Mutex<KnownStamps>>,
+    state: Arc<ConnectionState>,
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +52,7 @@ impl Stamping {
 
     /// Sends a request to the coordinator. Returns the stamp of its response.
     pub async fn send(
-        self,
+        &self,
         broker: &BrokerClient,
         TransactionRef { id, producer, .. }: &TransactionRef,
         request: StampedRequest,
@@ -61,12 +64,28 @@ impl Stamping {
         self.connection.known.lock().accepted(self.key, stamp);
         Ok(Some(stamp))
     }
+
+    /// Like [`Self::send`], for a join or an end. The peer repeats it for a client that would not.
+    pub async fn send_change(
+        mut self,
+        broker: &BrokerClient,
+        transaction: &TransactionRef,
+        request: StampedRequest,
+        version: i16,
+    ) -> Result<(), Problem> {
+        if self.connection.may_not_repeat(version) {
+            let sent = self.send(broker, transaction, request.clone()).await;
+            let Some(stamp) = sent.as_ref().err().and_then(valid_stamp) else { return sent.map(drop) };
+            self.stamp = stamp;
+        }
+        self.send(broker, transaction, request).await.map(drop)
+    }
 }
 
 impl ConnectionTransactions {
-    pub fn new(before: &KnownStamps, known: &Arc<Mutex<KnownStamps>>) -> Self {
+    pub fn new(before: &KnownStamps, known: &Arc<Mutex<KnownStamps>>, state: &Arc<ConnectionState>) -> Self {
         let own = Remembered { stamps: ConnectionStamps::new(before), ..Remembered::default() };
-        Self { own: Arc::new(Mutex::new(own)), known: Arc::clone(known) }
+        Self { own: Arc::new(Mutex::new(own)), known: Arc::clone(known), state: Arc::clone(state) }
     }
 
     /// The transaction that a request names. A negative number or epoch becomes one that no producer has.
@@ -108,6 +127,11 @@ impl ConnectionTransactions {
             let key = StampKey::new(transaction.id.slot(meta.slots), transaction.producer, lane, content);
             Stamping { stamp: self.own.lock().stamps.arrived(key), key, connection: self.clone() }
         })
+    }
+
+    /// See [`client_bugs::may_not_repeat`].
+    pub fn may_not_repeat(&self, version: i16) -> bool {
+        client_bugs::may_not_repeat(&self.state, version)
     }
 
     /// The error code for a commit of KIP-890. One without a transaction gets a second try, because it may have overtaken all its

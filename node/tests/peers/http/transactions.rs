@@ -42,8 +42,8 @@ struct Transactor {
     id: &'static str,
     number: i64,
     epoch: i16,
-    /// Whether it uses the protocol before KIP-890.
-    is_old: bool,
+    /// The version of its ends and offsets. Below 5, it uses the protocol before KIP-890.
+    version: i16,
 }
 
 impl Transactor {
@@ -61,7 +61,7 @@ impl Transactor {
                 id,
                 number: response.producer_id,
                 epoch: response.producer_epoch,
-                is_old: false,
+                version: 5,
             }),
             code => Err(code),
         }
@@ -92,7 +92,7 @@ impl Transactor {
             .with_transactional_id(Some(text(self.id)))
             .with_acks(-1)
             .with_topic_data(topics);
-        let version = if self.is_old { 9 } else { 12 };
+        let version = if self.version < 5 { 9 } else { 12 };
         call!(self.client, Produce, version, produce, ProduceResponseData).responses[0].partition_responses[0]
             .error_code
             .into()
@@ -109,7 +109,7 @@ impl Transactor {
             .with_topics(vec![
                 TxnOffsetCommitRequestTopic::default().with_name(text("t")).with_partitions(partitions),
             ]);
-        let version = if self.is_old { 3 } else { 5 };
+        let version = self.version;
         call!(self.client, TxnOffsetCommit, version, commit, TxnOffsetCommitResponseData).topics[0].partitions
             [0]
         .error_code
@@ -131,9 +131,9 @@ impl Transactor {
     async fn end(&mut self, commits: bool) -> ErrorCode {
         let end = EndTxnRequestData::default().with_transactional_id(text(self.id)).with_committed(commits);
         let end = end.with_producer_id(self.number).with_producer_epoch(self.epoch);
-        let version = if self.is_old { 3 } else { 5 };
+        let version = self.version;
         let response = call!(self.client, EndTxn, version, end, EndTxnResponseData);
-        if response.error_code == 0 && !self.is_old {
+        if response.error_code == 0 && version >= 5 {
             (self.number, self.epoch) = (response.producer_id, response.producer_epoch);
         }
         response.error_code.into()

@@ -39,8 +39,7 @@ impl Transactor {
 async fn begin() -> (TestHypercube, Transactor) {
     let cube = TestHypercube::new(3).await;
     cube.create("t", 1).await;
-    let mut producer =
-        Transactor { is_old: true, ..Transactor::start(connect(&cube, 0).await).await.unwrap() };
+    let mut producer = Transactor { version: 3, ..Transactor::start(connect(&cube, 0).await).await.unwrap() };
     assert_eq!(producer.join().await, ErrorCode::None);
     (cube, producer)
 }
@@ -81,6 +80,16 @@ async fn an_end_leaves_the_next_transaction_open() {
     assert_eq!(producer.write_at("t", "still open", 1).await, ErrorCode::None);
     assert_eq!(producer.at(&cube, 1).await.end(false).await, ErrorCode::None, "this peer knows the stamp");
     assert!(values(&cube, "t").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_like_kafkajs_gets_only_errors_that_it_repeats_after() {
+    let (cube, first) = begin().await;
+    let mut producer = Transactor { version: 1, ..first.at(&cube, 1).await };
+    assert_eq!((producer.end(false).await, producer.join_group().await), (ErrorCode::None, ErrorCode::None));
+    assert_eq!(producer.commit_offset(1, -1).await, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(producer.commit_offset(1, -1).await, ErrorCode::None);
+    assert_eq!(producer.at(&cube, 2).await.end(true).await, ErrorCode::None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
