@@ -44,13 +44,6 @@ pub(crate) struct Starts {
     latest: u64,
 }
 
-impl Starts {
-    /// Counts a further copy of a start. It fences the producer that has the ID when it arrives.
-    pub fn add_copy(&mut self) {
-        self.sent += 1;
-    }
-}
-
 impl LedgerContext<'_> {
     /// A few records of a transaction.
     pub fn records(&mut self, transaction: usize) -> Vec<Record> {

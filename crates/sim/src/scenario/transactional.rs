@@ -151,15 +151,10 @@ impl TransactionalRun {
                 let delay_us = if once_in(context.rng, 2) { 200_000 } else { 1_000_000 };
                 let due_us = context.now_us + context.rng.below(delay_us);
                 let is_late = !is_awaited || once_in(context.rng, 8);
-                let is_start = matches!(
-                    request,
-                    Request::Transact { change: TransactionChange::Init { current: None, .. }, .. }
-                );
-                if is_late && is_start {
-                    context.starts.add_copy();
-                }
-                // The network of the client delays it, or a link between peers delays a copy.
-                if !is_awaited || is_late && once_in(context.rng, 2) {
+                // The network of the client delays it, or a link between peers delays a copy. Peers never repeat an `Init`.
+                let is_init =
+                    matches!(request, Request::Transact { change: TransactionChange::Init { .. }, .. });
+                if !is_awaited || is_late && (is_init || once_in(context.rng, 2)) {
                     let held = is_awaited.then(|| producer.lose_request(&mut context)).flatten();
                     self.delayed.insert(due_us, (request, held));
                     return;
