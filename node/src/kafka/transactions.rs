@@ -4,9 +4,9 @@ pub(super) mod admin;
 pub(super) mod per_connection;
 
 use hcube_api::{Code, Problem};
-use hcube_broker::stamps::{RequestLane, StampedRequest};
+use hcube_broker::stamps::RequestLane;
 use hcube_broker::transaction::{
-    Isolation, Participant, ProducerEpoch, TransactionAnswer, TransactionChange,
+    Isolation, Participant, ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange,
 };
 use hcube_core::access::AccessAction;
 use kacrab_protocol::generated::{

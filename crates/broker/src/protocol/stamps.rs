@@ -11,22 +11,11 @@ use std::sync::Arc;
 use hcube_core::ids::Slot;
 use serde::{Deserialize, Serialize};
 
-use crate::transaction::{Participant, ProducerEpoch};
+use crate::transaction::ProducerEpoch;
 
 /// Lanes that a connection remembers, and refused requests in each of them. Another refusal replaces what is forgotten.
 const LANES_MAX: usize = 16;
 const REFUSALS_MAX: usize = 64;
-
-/// A request that the coordinator applies if its stamp is valid.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum StampedRequest {
-    Join(Vec<Participant>),
-    Decide {
-        commits: bool,
-    },
-    /// Precedes the offsets for a group. They are held with the stamp of the response, which is valid in this transaction only.
-    Offsets(Participant),
-}
 
 /// The requests of a producer that share a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

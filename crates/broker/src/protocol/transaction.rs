@@ -12,7 +12,6 @@ use hcube_core::topic::{alias_of, slot_of};
 use serde::{Deserialize, Serialize};
 
 use crate::PartitionId;
-use crate::stamps::StampedRequest;
 
 /// Bytes in the name of a transactional ID.
 pub const ID_BYTES_MAX: usize = 1_000;
@@ -126,6 +125,17 @@ impl TransactionChange {
                 | Self::Stamped { request: StampedRequest::Decide { commits: true }, .. }
         )
     }
+}
+
+/// A request that the coordinator applies if its [stamp](crate::stamps) is valid.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StampedRequest {
+    Join(Vec<Participant>),
+    Decide {
+        commits: bool,
+    },
+    /// Precedes the offsets for a group. They are held with the stamp of the response, which is valid in this transaction only.
+    Offsets(Participant),
 }
 
 /// A question to the coordinator.

@@ -6,10 +6,10 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::rng::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::stamps::{StampedRequest, ValidStamps};
+use crate::stamps::ValidStamps;
 use crate::transaction::{
-    EPOCH_MAX, Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionError,
-    TransactionQuery, TransactionalId,
+    EPOCH_MAX, Participant, ProducerEpoch, Serial, StampedRequest, TransactionAnswer, TransactionChange,
+    TransactionError, TransactionQuery, TransactionalId,
 };
 
 /// Maximum size in the encoded state: of an ID without its name, and of a participant.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_broker::held::ChangedOffsets;
 use hcube_broker::request::{TopicRef, TransactionalPublish};
-use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey, StampedRequest};
+use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
 use hcube_broker::transaction::{
-    EPOCH_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionError,
-    TransactionRef, TransactionalId,
+    EPOCH_MAX, Participant, ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange,
+    TransactionError, TransactionRef, TransactionalId,
 };
 use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
@@ -101,7 +101,7 @@ pub(crate) struct SimTransactor {
     sequences: BTreeMap<u16, u64>,
     /// The partitions in which the next sequence was already used.
     forgotten: BTreeSet<u16>,
-    transaction: usize,
+    pub transaction: usize,
     steps: VecDeque<ProducerStep>,
     /// What the peers at the other end of its connections remember.
     connections: BTreeMap<RequestLane, ConnectionStamps>,

@@ -37,6 +37,8 @@ pub(crate) struct Ledger {
     pub transactions: Vec<Attempted>,
     /// The ends of all partitions, noted during a pause of commits.
     pub cuts: Vec<Vec<PartitionEnds>>,
+    /// The transactions whose late requests were accepted, each with the one that accepted it.
+    pub late: Vec<(usize, Serial)>,
     decisions: BTreeMap<ProducerEpoch, BTreeMap<Serial, bool>>,
     reads: Vec<(u16, Range<u64>, Records)>,
 }
@@ -146,6 +148,19 @@ impl Ledger {
 
     /// Compares all observations with the decisions. Call it when all transactions have ended.
     pub fn check(&self, is_compacted: bool) {
+        for (sender, serial) in &self.late {
+            let is_other = |(number, other): &(usize, &Attempted)| {
+                number != sender
+                    && other.producer == self.transactions[*sender].producer
+                    && other.serials.as_ref().is_some_and(|serials| serials.contains(serial))
+            };
+            let other = self.transactions.iter().enumerate().find(is_other);
+            check!(
+                "no late request changes another transaction",
+                other.is_none(),
+                "{sender} has changed {other:?}"
+            );
+        }
         for transaction in self.transactions.iter().filter(|transaction| transaction.producer.is_some()) {
             let is_committed = self.is_committed(transaction);
             if is_committed {

@@ -58,6 +58,14 @@ enum LedgerClient {
     Cutter(SimCutter),
 }
 
+/// Where a late request comes from.
+struct LateOrigin {
+    /// Its number in the ledger.
+    transaction: usize,
+    /// The records that its peer holds after the response.
+    held: Option<Request>,
+}
+
 struct TransactionalRun {
     sim: Simulation,
     admin: Administrator,
@@ -66,9 +74,9 @@ struct TransactionalRun {
     clients: Vec<LedgerClient>,
     starts: [Starts; IDS],
     requests: ClientRequests,
-    /// Requests by the time at which they arrive, each with the held records that follow its response.
-    delayed: BTreeMap<u64, (Request, Option<Request>)>,
-    late_holds: BTreeMap<RequestId, Request>,
+    /// By the time at which they arrive.
+    delayed: BTreeMap<u64, (Request, LateOrigin)>,
+    arrived: BTreeMap<RequestId, LateOrigin>,
     ledger: Ledger,
     is_healing: bool,
 }
@@ -108,7 +116,7 @@ impl TransactionalRun {
             starts: Default::default(),
             requests: ClientRequests::new(TIMEOUT_MS),
             delayed: BTreeMap::new(),
-            late_holds: BTreeMap::new(),
+            arrived: BTreeMap::new(),
             ledger: Ledger::default(),
             is_healing: false,
         }
@@ -130,10 +138,10 @@ impl TransactionalRun {
         for number in self.requests.idle_clients(self.clients.len(), now_us) {
             self.send(number, targets);
         }
-        for (_, (request, held)) in self.delayed.extract_if(..=now_us, |_, _| true) {
+        for (_, (request, origin)) in self.delayed.extract_if(..=now_us, |_, _| true) {
             if let Some(at) = pick(&mut self.sim.streams.clients, targets) {
                 let id = self.sim.send_request(at, request, TIMEOUT_MS);
-                self.late_holds.extend(held.map(|held| (id, held)));
+                self.arrived.insert(id, origin);
             }
         }
     }
@@ -150,16 +158,17 @@ impl TransactionalRun {
                 let Some((request, is_awaited)) = producer.request(&mut context) else { return };
                 let delay_us = if once_in(context.rng, 2) { 200_000 } else { 1_000_000 };
                 let due_us = context.now_us + context.rng.below(delay_us);
+                let transaction = producer.transaction;
                 let is_late = !is_awaited || once_in(context.rng, 8);
                 // The network of the client delays it, or a link between peers delays a copy. Peers never repeat an `Init`.
                 let is_init =
                     matches!(request, Request::Transact { change: TransactionChange::Init { .. }, .. });
                 if !is_awaited || is_late && (is_init || once_in(context.rng, 2)) {
                     let held = is_awaited.then(|| producer.lose_request(&mut context)).flatten();
-                    self.delayed.insert(due_us, (request, held));
+                    self.delayed.insert(due_us, (request, LateOrigin { transaction, held }));
                     return;
                 }
-                late = is_late.then_some(due_us);
+                late = is_late.then_some((due_us, LateOrigin { transaction, held: None }));
                 request
             }
             LedgerClient::Cutter(cutter) if is_healing || (cutter.is_idle() && !once_in(context.rng, 8)) => {
@@ -190,7 +199,7 @@ impl TransactionalRun {
                 Request::Pull(Pull { wait_ms, ..pull(context.topic, *partition, *next, *isolation, None) })
             }
         };
-        self.delayed.extend(late.map(|due_us| (due_us, (request.clone(), None))));
+        self.delayed.extend(late.map(|(due_us, origin)| (due_us, (request.clone(), origin))));
         self.requests.send(&mut self.sim, number, at, request);
     }
 
@@ -232,15 +241,15 @@ impl TransactionalRun {
         }
     }
 
-    /// Continues with late offsets, as their peer would.
-    fn hold_late(&mut self, id: RequestId, result: Result<Answer, Error>) {
-        if let (
-            Some(Request::PublishInTransaction(mut publish)),
-            Ok(Answer::Transaction(TransactionAnswer::Stamped { stamp, .. })),
-        ) = (self.late_holds.remove(&id), result)
-        {
+    /// Notes the transaction that has accepted a late request, and continues with its offsets as their peer would.
+    fn handle_late_result(&mut self, id: RequestId, result: Result<Answer, Error>) {
+        let LateOrigin { transaction, held } = self.arrived.remove(&id).expect("it has arrived");
+        let Ok(Answer::Transaction(TransactionAnswer::Stamped { serial, stamp })) = result else { return };
+        self.ledger.late.push((transaction, serial));
+        if let Some(Request::PublishInTransaction(mut publish)) = held {
             publish.transaction.stamp = Some(stamp);
-            self.delayed.insert(self.sim.time_us, (Request::PublishInTransaction(publish), None));
+            let origin = LateOrigin { transaction, held: None };
+            self.delayed.insert(self.sim.time_us, (Request::PublishInTransaction(publish), origin));
         }
     }
 
@@ -256,7 +265,7 @@ impl TransactionalRun {
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
                 match self.requests.remove(id) {
                     Some((number, _)) => self.handle_result(number, reply.result),
-                    None if self.late_holds.contains_key(&id) => self.hold_late(id, reply.result),
+                    None if self.arrived.contains_key(&id) => self.handle_late_result(id, reply.result),
                     None => _ = self.admin.handle_result(&mut self.sim, id, reply.result),
                 }
             }

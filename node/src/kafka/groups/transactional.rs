@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hcube_broker::stamps::{RequestLane, StampedRequest};
+use hcube_broker::stamps::RequestLane;
+use hcube_broker::transaction::StampedRequest;
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::GroupRequest;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hcube_api::Problem;
-use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey, StampedRequest};
+use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
 use hcube_broker::transaction::{
-    ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
+    ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
 };
 use hcube_core::access::AccessAction;
 use hcube_core::feature;
