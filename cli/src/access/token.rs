@@ -130,9 +130,7 @@ pub async fn run(
             let mut tokens = listed(&details);
             tokens.retain(|other, _| **other == name);
             if !patch.remove.is_empty() && tokens.values().any(|token| token.all_rights() == before) {
-                let cause =
-                    format!("token {name} has no such right, so none was removed; see `hcube token list`");
-                return Err(ExitError::not_found(cause).into());
+                output.info(format_args!("token {name} has no such right, so none was removed"));
             }
             administration.report_open(output);
             output.document(&tokens, |tokens| table(tokens, &details.secrets, now_ms()))
