@@ -52,6 +52,7 @@ pub const ALL: &[Layout<'_>] = &[
     (37, 1, "[ 't# i2 i-1 ] i1000 b1"),
     (42, 2, "compact [ 'u# ] b0"),
     (44, 0, "[ b2 't# i0 ] b1"),
+    (45, 0, "compact i1000 b2 't0 [ i# b2 i0 b0 ] b0 b0"),
     (46, 0, "compact i1000 b2 't0 [ i# ] b0 b0"),
     (47, 0, "'other i1 't0 [ i# ]"),
     (48, 0, "[ 'user b2 h-1 ] b0"),
