@@ -121,10 +121,15 @@ class Topic:
         deleted = [m for m in self.messages + self.compacted if m.record.partition == partition and m.record.offset < before]
         for name, group in self.groups.items():
             group.expired_min += sum(m.is_unfinished(name) and m.state == "committed" for m in deleted)
-            group.expired_max += sum(m.is_unfinished(name) for m in deleted)
+            group.expired_max += sum(m.is_unfinished(name) for m in deleted) + self.may_miscount(name, deleted, before)
         self.remove(deleted)
         self.deleted_open += [m for m in deleted if m.state == "open"]
         self.has_deletions = True
+
+    def may_miscount(self, group: str, deleted: list[Message], before: int) -> bool:
+        """Holes between a group's last finished message and its next one can count as expired, if both parts are deleted."""
+        finished = [m.record.offset for m in deleted if m.state == "committed" and not m.is_unfinished(group)]
+        return self.has_holes and bool(finished) and max(finished) + 1 < before < self.ends[deleted[0].record.partition]
 
     def having(self, group: str, progress: Progress) -> list[Message]:
         return [m for m in self.visible() + self.compacted if m.progress(group) == progress]
