@@ -133,8 +133,8 @@ fn rules_table(details: &AccessDetails) -> Table {
             table.row([format!("token {name}"), format!("token:{name}"), rights, topics]);
         }
     }
-    for (tenant, limits) in quota::described(&rules.policy.quotas) {
-        table.row(["quota", tenant, &limits, "all"]);
+    for (tenant, limits) in quota::described(details) {
+        table.row(["quota", &tenant, &limits, "all"]);
     }
     for identity in rules.blocked.iter().map(ToString::to_string).chain(details.blocked_users.clone()) {
         table.row(["block", &identity, "nothing", "all"]);

@@ -15,8 +15,6 @@ Found = tuple[Json, Json]
 
 # Programs cannot name these on stable Rust.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone"}
-# Programs can neither name nor receive these through a conversion. They count if any other signature has them.
-CONVERSION_TARGETS = {"hcube_core::AccountChange"}
 
 
 def members(crate: Json, ids: list[int | None]) -> list[Json]:
@@ -144,9 +142,7 @@ class Surface:
         if block["blanket_impl"] or block["is_negative"] or (trait and trait["path"].split("::")[-1] in UNSTABLE_TRAITS):
             return
         if trait:
-            known = len(self.mentioned)
             path = f"{path} implements {self.text(crate, {key: block[key] for key in ('trait', 'for', 'generics')})}"
-            self.mentioned[known:] = [one for one in self.mentioned[known:] if one[0] not in CONVERSION_TARGETS]
             yield path
         for item in members(crate, block["items"]):
             if not trait or "assoc_type" in item["inner"]:

@@ -49,7 +49,9 @@ pub async fn run(
             if acls.acls.is_empty() {
                 return Err(ExitError::not_found("no ACL matches; see `hcube acl list`").into());
             }
-            let is_confirmed = yes || filter.is_complete();
+            // A name without a pattern type can match a literal ACL and a prefixed one.
+            let has_pattern = |prefixed| acls.acls.iter().any(|acl| acl.prefixed == prefixed);
+            let is_confirmed = yes || filter.is_complete() && !(has_pattern(true) && has_pattern(false));
             if is_confirmed && !dry_run {
                 admins.call(async |admin| admin.delete_acls(&acls).await).await?;
                 output.info(format_args!("{} deleted", counted(acls.acls.len() as u64, "ACL")));

@@ -210,7 +210,8 @@ impl Backup<'_> {
             let was_compacted = compaction::was_compacted(&snapshot.details);
             let had_transactions = compaction::had_transactions(&snapshot.details);
             let SourceTopic {
-                details: TopicDetails { topic, max_message_bytes, settings, partitioner, .. },
+                details:
+                    TopicDetails { topic, max_message_bytes, settings, partitioner, declared_replicas, .. },
                 groups,
                 kafka_groups,
                 ..
@@ -225,6 +226,7 @@ impl Backup<'_> {
                 max_message_bytes,
                 settings,
                 partitioner,
+                declared_replicas,
                 was_compacted,
                 had_transactions,
                 read_replicas,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::{AccessPolicy, AccessRules, PutToken, Sha256Hex, TokenRights};
 use crate::error::Problem;
 use crate::query::{pairs, unknown_parameter};
+use crate::quotas::UserQuotas;
 
 /// The types of resources in a [`RightQuery`].
 pub const RESOURCES: [&str; 4] = ["topic", "group", "transactional-id", "cluster"];
@@ -198,6 +199,9 @@ pub struct AccessDetails {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, RightsSchema>")]
     pub token_rights: BTreeMap<Name, TopicRights>,
+    /// Kafka's quotas by `User:NAME`, or `User:*` for their default.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub user_quotas: UserQuotas<serde_json::Number>,
 }
 
 impl From<AccessRules> for AccessDetails {
@@ -209,6 +213,7 @@ impl From<AccessRules> for AccessDetails {
             secrets: Vec::new(),
             blocked_users: Vec::new(),
             token_rights: BTreeMap::new(),
+            user_quotas: BTreeMap::new(),
         }
     }
 }

@@ -5,6 +5,13 @@ use std::collections::BTreeMap;
 use hcube_core::access::QuotaChange;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Number;
+
+/// In [`UserQuotas`], the default of the users that have no value of their own.
+pub const ALL_USERS: &str = "User:*";
+
+/// Values of Kafka's quotas, by `User:NAME` and by their names in Kafka.
+pub type UserQuotas<V> = BTreeMap<String, BTreeMap<String, V>>;
 
 /// Body of `PATCH /v1/access/quotas`. Tenants that are left out keep their limits.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -15,6 +22,10 @@ pub struct QuotasPatch {
     pub default: QuotaPatch,
     /// Limits by tenant: a namespace, `token:NAME`, `User:NAME` or the URL of an issuer. An empty name stands for the hypercube's own topics.
     pub tenants: BTreeMap<String, QuotaPatch>,
+    /// Kafka's quotas by `User:NAME`, or `User:*` for their default: `producer_byte_rate`, `consumer_byte_rate`, `request_percentage` and
+    /// `controller_mutation_rate`. null removes one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub users: UserQuotas<Option<Number>>,
 }
 
 /// A change of limits. A field that is left out keeps its value, and null restores its default.

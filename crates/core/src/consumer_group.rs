@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::ids::ConsumerGroupId;
+use crate::ids::{ConsumerGroupId, TopicId};
 use crate::topic::{Name, read_name};
 
 /// Limits of [`GroupSettings::lease_ms`].
@@ -57,6 +57,40 @@ pub struct GroupSettings {
 impl Default for GroupSettings {
     fn default() -> Self {
         Self { order: GroupOrder::default(), lease_ms: 30_000, attempts: 5, backoff_ms: vec![1_000, 10_000] }
+    }
+}
+
+/// Changes some settings of a group. `None` keeps a setting, so concurrent edits of different settings all take effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupEdit {
+    /// Name of the topic.
+    pub topic: Name,
+    /// Changes the topic only if it has this id.
+    pub id: TopicId,
+    /// Name of the group.
+    pub name: Name,
+    /// Whether to create a missing group, with defaults for the other settings.
+    pub may_create: bool,
+    /// See [`GroupSettings::order`].
+    pub order: Option<GroupOrder>,
+    /// See [`GroupSettings::lease_ms`].
+    pub lease_ms: Option<u32>,
+    /// See [`GroupSettings::attempts`].
+    pub attempts: Option<u16>,
+    /// See [`GroupSettings::backoff_ms`].
+    pub backoff_ms: Option<Vec<u32>>,
+}
+
+impl GroupEdit {
+    /// Returns the settings after the edit.
+    #[must_use]
+    pub fn apply(&self, before: GroupSettings) -> GroupSettings {
+        GroupSettings {
+            order: self.order.unwrap_or(before.order),
+            lease_ms: self.lease_ms.unwrap_or(before.lease_ms),
+            attempts: self.attempts.unwrap_or(before.attempts),
+            backoff_ms: self.backoff_ms.clone().unwrap_or(before.backoff_ms),
+        }
     }
 }
 

@@ -96,6 +96,9 @@ pub const CLIENT_QUOTAS: u32 = 5;
 /// A static token has other topics for each right. Commands change the rights of a token, and single quotas.
 pub const ACCESS_EDITS: u32 = 5;
 
+/// A command changes single settings of a consumer group.
+pub const GROUP_EDITS: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -11,7 +11,6 @@ use hcube_api::{Code, Problem, json};
 use hcube_broker::command::GroupChange;
 use hcube_broker::request::ask;
 use hcube_core::access::AccessAction;
-use hcube_core::consumer_group::GroupSettings;
 use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
 use http::StatusCode;
@@ -21,7 +20,7 @@ use super::response;
 use crate::service::access::caller::{SUBSCRIBE, as_resource};
 use crate::service::broker::BrokerClient;
 use crate::service::error::{shutting_down, unknown_topic};
-use crate::service::groups::{GroupClient, put_settings};
+use crate::service::groups::{GroupClient, patch_settings};
 use crate::service::reads::reader::partitions::{End, resolve_offsets};
 
 /// `PUT /v1/topics/{topic}/groups/{group}`
@@ -45,10 +44,9 @@ async fn declare(
     may_create: bool,
 ) -> Result<Response, Problem> {
     let name = &names[1];
-    // The settings that stay must be the newest ones.
     let topic = broker.fetch_topic(&names[0], SUBSCRIBE).await?;
     let stored = broker.group_name(&topic, name, AccessAction::Read)?;
-    let Some(before) = topic.group(&stored).map(|group| &group.settings) else {
+    if topic.group(&stored).is_none() {
         if !may_create {
             return Err(Problem::new(
                 Code::UnknownGroup,
@@ -57,9 +55,8 @@ async fn declare(
         }
         let group = create(broker, topic, stored, name.clone(), patch).await?;
         return described(&group, StatusCode::CREATED).await;
-    };
-    let settings = Some(patch.apply(before)?).filter(|after| after != before);
-    let topic = put_settings(broker, &topic, &stored, settings).await?;
+    }
+    let topic = patch_settings(broker, &topic, &stored, patch, may_create).await?;
     let group =
         GroupClient::new(broker, topic, &stored, name, false).ok_or_else(|| unknown_topic(&names[0]))?;
     described(&group, StatusCode::OK).await
@@ -73,8 +70,6 @@ async fn create(
     name: Name,
     patch: &GroupPatch,
 ) -> Result<Arc<GroupClient>, Problem> {
-    // Without settings, the request leaves those of a group that another client creates at the same time.
-    let settings = Some(patch.apply(&GroupSettings::default())?).filter(|it| *it != GroupSettings::default());
     let mut starts = BTreeMap::new();
     if let Some(from) = patch.from.as_ref().filter(|from| **from != Start::Earliest) {
         let offsets = resolve_offsets(broker, &topic, from, None, End::Visible).await?;
@@ -82,9 +77,10 @@ async fn create(
             .extend(offsets.into_iter().map(|(partition, at)| (partition, vec![GroupChange::Start { at }])));
     }
     let broker = broker.clone();
+    let patch = patch.clone();
     // The task makes both steps, also if the client disconnects between them.
     let task = tokio::spawn(async move {
-        let changed = put_settings(&broker, &topic, &stored, settings).await?;
+        let changed = patch_settings(&broker, &topic, &stored, &patch, true).await?;
         let group = GroupClient::new(&broker, changed, &stored, &name, true)
             .ok_or_else(|| unknown_topic(&topic.name))?;
         group.change(starts).await.map_err(|problem| {

@@ -23,8 +23,8 @@ use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::error::RequestKind;
 use crate::service::reads::compaction;
 use crate::service::reads::reader::partitions::{End, resolve_offsets};
-use crate::service::topics::ChangedTopic;
 use crate::service::topics::topic_settings::TopicSettings;
+use crate::service::topics::{ChangedTopic, declared_replicas};
 
 /// How long a description waits for the leader of each partition, in milliseconds. After that, the offsets are null.
 const DESCRIBE_TIMEOUT_MS: u32 = 2_000;
@@ -238,6 +238,7 @@ fn topic_body(view: &ClusterView, topic: &Topic, partitions: Vec<Partition>) -> 
     let settings = view.meta.typed_settings(topic.id);
     details.partitioner =
         Some(settings.partitioner).filter(|partitioner| *partitioner != Partitioner::default());
+    details.declared_replicas = declared_replicas::declared(&view.meta, topic.id);
     details.compaction =
         compaction::mode(&view.meta, topic).map(|mode| TopicCompaction::new(mode, Vec::new()));
     let bytes = settings.message_bytes_max;

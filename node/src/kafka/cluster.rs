@@ -27,6 +27,7 @@ use crate::service::access::connection::SharedAddress;
 use crate::service::cluster::cluster_view::ClusterView;
 use crate::service::cluster::member_status::MemberStates;
 use crate::service::limits::response_memory::PARTITION_BYTES;
+use crate::service::topics::declared_replicas;
 
 /// The kinds of a coordinator's key: the name of a consumer group, and a transactional ID.
 const GROUP: i8 = 0;
@@ -164,7 +165,7 @@ impl<'c> Brokers<'c> {
         let meta = &self.view.meta;
         let shard = slot_of(&topic.name, partition, meta.slots).into();
         let leader = self.leading_node(shard);
-        let declared = replicas::declared(meta, topic.id);
+        let declared = declared_replicas::declared(meta, topic.id);
         let nodes = meta.placement_of(shard).map(|placement| replicas::listed(placement, leader, declared));
         let ids = |is_wanted: fn(bool) -> bool| {
             let nodes = nodes.iter().flatten().filter(|node| is_wanted(self.down.contains(node)));
@@ -407,7 +408,7 @@ fn describe_topic(context: &KafkaContext, brokers: &Brokers<'_>, topic: &Topic) 
         .with_is_internal(topic.name.as_str() == KAFKA_GROUPS)
         .with_topic_authorized_operations(NO_OPERATIONS);
     // Two lists have the id of each replica.
-    let declared = replicas::declared(&brokers.view.meta, topic.id).unwrap_or_default();
+    let declared = declared_replicas::declared(&brokers.view.meta, topic.id).unwrap_or_default();
     let bytes = PARTITION_BYTES
         + 2 * size_of::<i32>() * usize::from(declared.saturating_sub(brokers.view.meta.replication));
     if let Err(problem) = context.broker.memory.add(bytes * usize::from(topic.partitions)) {

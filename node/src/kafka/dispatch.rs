@@ -36,25 +36,27 @@ impl KafkaRequest {
     ///
     /// # Errors
     /// If the request is malformed, or has more entries than there is memory for.
-    pub async fn serve(&mut self, context: KafkaContext) -> Result<Bytes, Unanswered> {
-        /// Reads the request, calls the function and encodes its result. A field in braces has the group of the request.
+    pub async fn serve(&mut self, mut context: KafkaContext) -> Result<Bytes, Unanswered> {
+        /// Reads the request, calls the function and encodes its result. A field in braces has the group of the request,
+        /// and one in brackets its timeout.
         /// Without the boxes, all handlers would become one function, which compiles slowly.
         macro_rules! serve {
-            ($request:ident $({ $group:ident })?, $serve:expr $(, $version:expr)?) => {{
+            ($request:ident $({ $group:ident })? $([$timeout:ident])?, $serve:expr $(, $version:expr)?) => {{
                 let mut request = $request::read(&mut self.body, self.version)?;
                 context.broker.memory.add(request.prepare())?;
                 $(self.outcome.group = request.$group.clone();)?
+                $(context.broker.limit_timeout(request.$timeout);)?
                 let response = $serve(context, request $(, $version)?).boxed().await;
                 Ok(self.respond(response)?)
             }};
         }
         context.broker.memory.add(decoded_size::of_beginning(&self.body))?;
         match self.key {
-            ApiKey::ListOffsets => serve!(ListOffsetsRequestData, offsets::list),
+            ApiKey::ListOffsets => serve!(ListOffsetsRequestData[timeout_ms], offsets::list),
             ApiKey::Metadata => serve!(MetadataRequestData, cluster::metadata, self.version),
-            ApiKey::CreateTopics => serve!(CreateTopicsRequestData, topics::create),
-            ApiKey::DeleteTopics => serve!(DeleteTopicsRequestData, topics::delete),
-            ApiKey::DeleteRecords => serve!(DeleteRecordsRequestData, offsets::delete_records),
+            ApiKey::CreateTopics => serve!(CreateTopicsRequestData[timeout_ms], topics::create),
+            ApiKey::DeleteTopics => serve!(DeleteTopicsRequestData[timeout_ms], topics::delete),
+            ApiKey::DeleteRecords => serve!(DeleteRecordsRequestData[timeout_ms], offsets::delete_records),
             ApiKey::InitProducerId => serve!(InitProducerIdRequestData, produce::init_producer, self.version),
             ApiKey::AddPartitionsToTxn => {
                 serve!(AddPartitionsToTxnRequestData, transactions::add_partitions, self.version)
@@ -89,12 +91,14 @@ impl KafkaRequest {
                 serve!(DescribeUserScramCredentialsRequestData, users::describe_credentials)
             }
             ApiKey::AlterPartitionReassignments => {
-                serve!(AlterPartitionReassignmentsRequestData, reassignments::alter)
+                serve!(AlterPartitionReassignmentsRequestData[timeout_ms], reassignments::alter)
             }
             ApiKey::ListPartitionReassignments => {
-                serve!(ListPartitionReassignmentsRequestData, reassignments::list)
+                serve!(ListPartitionReassignmentsRequestData[timeout_ms], reassignments::list)
             }
-            ApiKey::CreatePartitions => serve!(CreatePartitionsRequestData, topics::create_partitions),
+            ApiKey::CreatePartitions => {
+                serve!(CreatePartitionsRequestData[timeout_ms], topics::create_partitions)
+            }
             ApiKey::DescribeCluster => serve!(DescribeClusterRequestData, cluster::describe),
             ApiKey::FindCoordinator => {
                 serve!(FindCoordinatorRequestData { key }, cluster::find_coordinator, self.version)

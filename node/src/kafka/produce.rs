@@ -116,6 +116,12 @@ impl ProducerConnection {
     ) -> kacrab_protocol::Result<Upload> {
         // No part of the frame is kept, so that the connection can read the next request into its buffer.
         let body = ProduceRequestData::read(&mut std::mem::take(&mut request.body), request.version)?;
+        // As in Kafka, the timeout only limits the wait for all replicas.
+        let mut limited = None;
+        if body.acks == -1 && body.timeout_ms.cast_unsigned() < broker.timeout_ms {
+            limited.insert(broker.clone()).limit_timeout(body.timeout_ms);
+        }
+        let broker = limited.as_ref().unwrap_or(broker);
         let transactional =
             Transactional { id: body.transactional_id.as_ref(), joins: request.version >= JOINS_VERSION };
         let allowed = transactional.id.map_or(Ok(()), |id| transactions::check_rights(broker, id, None));

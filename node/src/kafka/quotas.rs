@@ -3,9 +3,7 @@
 pub(super) mod limits;
 
 use hcube_api::Problem;
-use hcube_core::access::{
-    AccessAction, AccountChange, ClientQuotaChange, ClientQuotaKey, Resource, UserName,
-};
+use hcube_core::access::{AccessAction, AccountChange, ClientQuotaChange, Resource, UserName};
 use hcube_core::feature;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
@@ -17,6 +15,7 @@ use kacrab_protocol::generated::{
 use super::error::{self, accounts_code};
 use super::request::KafkaContext;
 use crate::service::access::accounts::ACL_BYTES;
+use crate::service::access::user_quotas;
 use crate::service::error::needs_level;
 
 /// The types of entities.
@@ -128,21 +127,9 @@ fn parse(context: &KafkaContext, entry: &wanted::EntryData) -> Result<Vec<Client
         Err(_) if entry.ops.iter().all(|change| change.remove) => return Ok(Vec::new()),
         user => user?,
     };
-    let mut changes: Vec<ClientQuotaChange> = Vec::new();
-    for change in &entry.ops {
-        let name = change.key.as_str();
-        let key =
-            ClientQuotaKey::VALUES.iter().copied().find(|key| key.as_str() == name).ok_or_else(|| {
-                let known: Vec<_> = ClientQuotaKey::VALUES.iter().map(|key| key.as_str()).collect();
-                Problem::invalid(format!("users have no quota \"{name:.80}\"; use {}", known.join(", ")))
-            })?;
-        if changes.iter().any(|other| other.key == key) {
-            return Err(Problem::invalid(format!("the request changes {key} twice")));
-        }
-        let bits = (!change.remove).then(|| check_value(key, change.value).map(f64::to_bits)).transpose()?;
-        changes.push(ClientQuotaChange { user: user.clone(), key, bits });
-    }
-    Ok(changes)
+    let values =
+        entry.ops.iter().map(|change| (change.key.as_str(), (!change.remove).then_some(change.value)));
+    user_quotas::changes(user.as_ref(), values)
 }
 
 /// `None` stands for the default of all users.
@@ -162,13 +149,4 @@ fn user_of(context: &KafkaContext, entity: &[wanted::EntityData]) -> Result<Opti
             "clients choose their IDs, and load balancers hide their addresses; set the quota for a user alone",
         )),
     }
-}
-
-fn check_value(key: ClientQuotaKey, value: f64) -> Result<f64, Problem> {
-    let is_bytes = matches!(key, ClientQuotaKey::ProducerBytes | ClientQuotaKey::ConsumerBytes);
-    if value.is_finite() && value > 0.0 && (!is_bytes || value.fract() == 0.0) {
-        return Ok(value);
-    }
-    let kind = if is_bytes { "whole number" } else { "number" };
-    Err(Problem::invalid(format!("{key} must be a {kind} above 0, not {value}")))
 }

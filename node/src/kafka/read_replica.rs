@@ -14,6 +14,7 @@ use super::replicas;
 use super::request::KafkaContext;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::cluster_view::ClusterView;
+use crate::service::topics::declared_replicas;
 
 /// Two isolated peers may name each other, and clients follow without a backoff.
 const ISOLATED_PAUSE: Duration = Duration::from_millis(200);
@@ -54,7 +55,7 @@ impl<'r> ReplicaChoice<'r> {
             Some(local) if is_wanted(&own) && (local.is_fresh || local.leader == Some(own)) => return None,
             Some(local) if local.leader == Some(own) => {
                 // The Java client only follows to a replica that the metadata lists.
-                let declared = replicas::declared(&view.meta, topic.id);
+                let declared = declared_replicas::declared(&view.meta, topic.id);
                 let listed = replicas::listed(view.meta.placement_of(shard)?, own, declared);
                 let followers = local.fresh_followers.iter().copied().filter(|node| listed.contains(node));
                 let wanted: Vec<NodeId> = followers.filter(is_wanted).collect();

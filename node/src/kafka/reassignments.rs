@@ -25,6 +25,7 @@ use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;
 use crate::service::error::needs_level;
 use crate::service::limits::response_memory::PARTITION_BYTES;
+use crate::service::topics::declared_replicas;
 
 /// All partitions of a topic succeed or fail together.
 pub(super) async fn alter(
@@ -103,7 +104,7 @@ async fn reassign(
         return Err(needs_level("a replication factor", feature::COMPACTION).into());
     }
     let declare = |_: &Topic, mut settings: StoredSettings| {
-        replicas::declare(&mut settings.annotations, factor);
+        declared_replicas::declare(&mut settings.annotations, factor);
         Ok::<_, Problem>(settings)
     };
     broker.update_topic(&name, 0, declare).await?;

@@ -1,24 +1,10 @@
 //! The replicas that Kafka clients see. hcube places the real ones itself.
-//!
-//! A topic reports the replication factor that a client has declared. Tools such as Terraform would otherwise replace the topic.
 
 use hcube_api::Problem;
-use hcube_core::ids::{NodeId, TopicId};
-use hcube_core::meta::settings::DECLARED_REPLICAS;
-use hcube_core::meta::{Annotations, Meta, Placement};
+use hcube_core::ids::NodeId;
+use hcube_core::meta::Placement;
 
-/// Keeps the metadata of a partition small.
-const FACTOR_MAX: u8 = 16;
-
-/// # Errors
-/// The problem that clients get as `INVALID_REPLICATION_FACTOR`.
-pub(super) fn parse_factor(factor: impl TryInto<u8> + ToString) -> Result<u8, Problem> {
-    let text = factor.to_string();
-    factor.try_into().ok().filter(|factor| (1..=FACTOR_MAX).contains(factor)).ok_or_else(|| {
-        Problem::invalid(format!("the replication factor is {text}; use 1 to {FACTOR_MAX}, or the default"))
-            .with("setting", "replicas")
-    })
-}
+use crate::service::topics::declared_replicas::parse_factor;
 
 /// The problem that clients get as `INVALID_REPLICA_ASSIGNMENT`.
 pub(super) fn invalid_assignment(detail: impl Into<String>) -> Problem {
@@ -32,14 +18,6 @@ pub(super) fn factor_of<'l>(lists: impl IntoIterator<Item = &'l Vec<i32>>) -> Re
         Some(first @ 1..) if lengths.all(|length| length == first) => parse_factor(first),
         _ => Err(invalid_assignment("give all partitions the same number of replicas, and at least one")),
     }
-}
-
-pub(super) fn declare(annotations: &mut Annotations, factor: u8) {
-    annotations.insert(DECLARED_REPLICAS.to_owned(), factor.to_string());
-}
-
-pub(super) fn declared(meta: &Meta, topic: TopicId) -> Option<u8> {
-    meta.annotations(topic).get(DECLARED_REPLICAS)?.parse().ok()
 }
 
 /// The real replicas, cut off or repeated to the declared number. Monitors take the first one for the preferred leader.

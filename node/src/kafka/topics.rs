@@ -20,6 +20,7 @@ use super::error::{self, KafkaError};
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::replicas::{self, invalid_assignment};
 use super::request::KafkaContext;
+use crate::service::topics::declared_replicas;
 use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
 use crate::service::topics::{ChangedTopic, check_annotations};
 
@@ -41,7 +42,7 @@ async fn create_with(
     context.quotas.check_mutation()?;
     if context.broker.handle.meta().feature_level >= feature::COMPACTION {
         set_partitioner(&mut settings.annotations, Partitioner::Murmur2);
-        factor.into_iter().for_each(|factor| replicas::declare(&mut settings.annotations, factor));
+        factor.into_iter().for_each(|factor| declared_replicas::declare(&mut settings.annotations, factor));
     }
     let created = context.broker.create_stored_topic(name, partitions, String::new(), settings).await?;
     if created.is_new {
@@ -81,8 +82,8 @@ fn partitions(context: &KafkaContext, count: i32) -> Result<Partitions, Problem>
 /// The number of partitions and the declared replication factor. Of an assignment, only these count: hcube places replicas itself.
 fn layout(topic: &CreatableTopic) -> Result<(i32, Option<u8>), Problem> {
     if topic.assignments.is_empty() {
-        let factor =
-            (topic.replication_factor != -1).then(|| replicas::parse_factor(topic.replication_factor));
+        let factor = (topic.replication_factor != -1)
+            .then(|| declared_replicas::parse_factor(topic.replication_factor));
         return Ok((topic.num_partitions, factor.transpose()?));
     }
     let factor = replicas::factor_of(topic.assignments.iter().map(|partition| &partition.broker_ids))?;
@@ -234,7 +235,7 @@ async fn add_partitions(
     // Some clients send an empty list for none.
     if let Some(lists) = wanted.assignments.as_ref().filter(|lists| !lists.is_empty()) {
         let factor = replicas::factor_of(lists.iter().map(|list| &list.broker_ids))?;
-        let declared = replicas::declared(&context.broker.handle.meta(), topic.id);
+        let declared = declared_replicas::declared(&context.broker.handle.meta(), topic.id);
         if lists.len() != usize::from(added) || declared.is_some_and(|declared| declared != factor) {
             return Err(invalid_assignment(format!(
                 "assign {added} partitions with as many replicas as the others have"

@@ -11,3 +11,4 @@ pub(crate) mod ending;
 pub(crate) mod failed_logins;
 mod owners;
 pub(crate) mod token_use;
+pub(crate) mod user_quotas;

@@ -110,6 +110,13 @@ impl BrokerClient {
         reply.typed()
     }
 
+    /// Shortens the timeout to that of a Kafka request. Clients send 0 or less if they have none.
+    pub fn limit_timeout(&mut self, timeout_ms: i32) {
+        if let Ok(timeout_ms @ 1..) = u32::try_from(timeout_ms) {
+            self.timeout_ms = self.timeout_ms.min(timeout_ms);
+        }
+    }
+
     /// Sends a request that is not a publish, with the default timeout.
     ///
     /// # Errors

@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_api::groups::{GroupDescription, GroupLag, GroupPartition};
+use hcube_api::groups::{GroupDescription, GroupLag, GroupPartition, GroupPatch};
 use hcube_api::{Code, Problem};
 use hcube_broker::command::GroupChange;
-use hcube_broker::request::{Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, answer, ask};
+use hcube_broker::request::{
+    Ask, Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, TopicInfo, answer, ask,
+};
 use hcube_broker::{Answer, Request};
 use hcube_core::access::AccessAction;
-use hcube_core::consumer_group::{ConsumerGroup, GroupSettings};
+use hcube_core::consumer_group::{ConsumerGroup, GroupEdit, GroupSettings};
+use hcube_core::feature;
 use hcube_core::ids::Vertex;
 use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
@@ -306,14 +309,52 @@ pub(crate) async fn update_metrics(metrics: &Metrics, handle: &Handle, timeout_m
 ///
 /// # Errors
 /// Those of the leader of the metadata.
-pub(crate) async fn put_settings(
+async fn put_settings(
     broker: &BrokerClient,
     topic: &Topic,
     stored_name: &Name,
     settings: Option<GroupSettings>,
 ) -> Result<Arc<Topic>, Problem> {
     let (id, name) = (topic.id, stored_name.clone());
-    let request = ask::PutGroup { topic: topic.name.clone(), id, name, settings };
+    send_change(broker, ask::PutGroup { topic: topic.name.clone(), id, name, settings }).await
+}
+
+/// Applies a patch to the newest settings of a group, or to the defaults for a new one. Returns the topic afterwards.
+///
+/// # Errors
+/// `invalid-argument`, and those of the leader of the metadata.
+pub(crate) async fn patch_settings(
+    broker: &BrokerClient,
+    topic: &Topic,
+    stored_name: &Name,
+    patch: &GroupPatch,
+    may_create: bool,
+) -> Result<Arc<Topic>, Problem> {
+    let before = topic.group(stored_name).map(|group| group.settings.clone()).unwrap_or_default();
+    let changed = Some(patch.apply(&before)?).filter(|after| *after != before);
+    // Unlike a change, a request without settings is repeated after a failure.
+    if changed.is_none() || broker.handle.meta().feature_level < feature::GROUP_EDITS {
+        return put_settings(broker, topic, stored_name, changed).await;
+    }
+    let GroupPatch { order, lease_ms, attempts, backoff_ms, .. } = patch.clone();
+    let name = stored_name.clone();
+    let edit = GroupEdit {
+        topic: topic.name.clone(),
+        id: topic.id,
+        name,
+        may_create,
+        order,
+        lease_ms,
+        attempts,
+        backoff_ms,
+    };
+    send_change(broker, Box::new(edit)).await
+}
+
+async fn send_change(
+    broker: &BrokerClient,
+    request: impl Ask<Answer = TopicInfo>,
+) -> Result<Arc<Topic>, Problem> {
     let topic = Arc::new(Topic::from(broker.request(request).await?.answer));
     broker
         .wait_applied(|meta| meta.topics_version() >= topic.groups.last().map_or(0, |group| group.id.0))

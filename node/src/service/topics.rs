@@ -1,5 +1,6 @@
 //! Finds, creates, changes and deletes topics, and checks that the client may do so. No request gets a topic in another way.
 
+pub(crate) mod declared_replicas;
 pub(crate) mod topic_settings;
 
 use std::sync::Arc;
@@ -111,11 +112,22 @@ impl BrokerClient {
         name: &Name,
         settings: impl Into<NewTopic>,
     ) -> Result<ChangedTopic, Problem> {
-        let NewTopic { partitions, retention, owner, max_message_bytes, settings, partitioner, .. } =
-            settings.into();
+        let NewTopic {
+            partitions,
+            retention,
+            owner,
+            max_message_bytes,
+            settings,
+            partitioner,
+            declared_replicas: factor,
+            ..
+        } = settings.into();
         let mut stored = StoredSettings { retention: retention.into(), annotations: Annotations::new() };
         set_message_bytes(&mut stored.annotations, max_message_bytes);
         set_partitioner(&mut stored.annotations, partitioner.unwrap_or_default());
+        if let Some(factor) = factor {
+            declared_replicas::declare(&mut stored.annotations, declared_replicas::parse_factor(factor)?);
+        }
         let given = || settings.iter().map(|(name, value)| (name, Some(value.as_str())));
         let stored = TopicSettings::change(stored, given())?;
         let changed = self.create_stored_topic(name, partitions, owner, stored).await?;
@@ -134,6 +146,10 @@ impl BrokerClient {
                 Code::TopicExists,
                 format!("topic {name} exists with the partitioner {existing}"),
             ));
+        }
+        if factor.is_some() && factor != declared_replicas::declared(&meta, changed.topic.id) {
+            let detail = format!("topic {name} exists with another declared replication factor");
+            return Err(Problem::new(Code::TopicExists, detail));
         }
         let existing = meta.stored_settings(&changed.topic);
         let wanted = TopicSettings::new(TopicSettings::change(existing.clone(), given())?);

@@ -128,8 +128,16 @@ fn acls_and_quotas_take_the_words_of_rpk() {
         json!([quota["requests_per_second"], quota["publish_bytes_per_second"]])
     };
     assert_eq!(["User:ada", "token:ci"].map(limits), [json!([7, 2000]), json!([500, null])]);
+    machine.ok("quota set --default --consumer-byte-rate 1KiB --request-percentage 50");
+    machine.ok("cluster quotas alter --name user=ada --add request_percentage=2.5");
+    machine.fails("quota set token:ci --request-percentage 1", 1);
+    let of_kafka = || {
+        let quota = machine.run("quota list User:ada -o json").json();
+        json!([quota["consumer_byte_rate"], quota["request_percentage"]])
+    };
+    assert_eq!((of_kafka(), limits("User:ada")), (json!([1024, 2.5]), json!([7, 2000])));
     machine.ok("quota delete User:ada");
-    assert_eq!(limits("User:ada"), json!([500, null]));
+    assert_eq!((of_kafka(), limits("User:ada")), (json!([1024, 50]), json!([500, null])));
     machine.fails("quota set token:ci --topics 2", 1);
     machine.ok("quota set - --topics 2");
     assert!(machine.ok("auth rules").contains("2 topics"));

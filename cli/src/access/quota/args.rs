@@ -1,8 +1,11 @@
 //! Arguments of `hcube quota`. Those of `rpk cluster quotas` work too.
 
+use std::collections::BTreeMap;
+
 use clap::{ArgGroup, ArgMatches, Args, Subcommand};
 use hcube_api::quotas::QuotaPatch;
 use hcube_cli_common::units::{parse_bytes, parse_count};
+use serde_json::Number;
 
 use crate::args::checked::{Checked, FromRaw};
 use crate::cluster::args::AdminArgs;
@@ -16,7 +19,7 @@ pub enum QuotaCommand {
         #[command(flatten)]
         tenant: TenantArgs,
         #[command(flatten)]
-        limits: Checked<QuotaPatch>,
+        limits: Checked<Limits>,
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -42,9 +45,10 @@ const EXAMPLES: &str = "\
 Examples:
   hcube quota set --default --requests-per-second 5000
   hcube quota set token:ci --publish-bytes-per-second 10MiB
+  hcube quota set User:ada --consumer-byte-rate 5MiB
   hcube quota set - --topics 1000
 
-On Kubernetes, change spec.access.quotas of the Hypercube instead.";
+On Kubernetes, only Kafka's quotas can be set here. The others are in spec.access.quotas of the Hypercube.";
 
 fn tenants() -> ArgGroup {
     ArgGroup::new("tenants").args(["tenant", "name", "default"])
@@ -80,7 +84,7 @@ pub struct LimitArgs {
     #[arg(long, value_name = "N", value_parser = parse_number)]
     requests_per_second: Option<Limit<u32>>,
     /// Published bytes per second at each peer, such as 10MiB
-    #[arg(long, alias = "producer-byte-rate", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     publish_bytes_per_second: Option<Limit<u64>>,
     /// Topics that a namespace may own
     #[arg(long, value_name = "N", value_parser = parse_number)]
@@ -88,6 +92,18 @@ pub struct LimitArgs {
     /// Partitions of all topics that a namespace owns
     #[arg(long, value_name = "N", value_parser = parse_number)]
     partitions: Option<Limit<u32>>,
+    /// Kafka's quota of a user for produced bytes per second at each peer
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_rate)]
+    producer_byte_rate: Option<Limit<Number>>,
+    /// Kafka's quota of a user for fetched bytes per second at each peer
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_rate)]
+    consumer_byte_rate: Option<Limit<Number>>,
+    /// Kafka's quota of a user for the time of its requests, in percent of a core
+    #[arg(long, value_name = "PERCENT", value_parser = parse_decimal)]
+    request_percentage: Option<Limit<Number>>,
+    /// Kafka's quota of a user for created and deleted partitions per second
+    #[arg(long, value_name = "N", value_parser = parse_decimal)]
+    controller_mutation_rate: Option<Limit<Number>>,
     /// Limits as NAME=VALUE
     #[arg(long, hide = true, value_delimiter = ',')]
     add: Vec<String>,
@@ -96,15 +112,32 @@ pub struct LimitArgs {
     delete: Vec<String>,
 }
 
-impl FromRaw for QuotaPatch {
+/// The limits that a command changes.
+#[derive(Debug, Clone, Default)]
+pub struct Limits {
+    pub own: QuotaPatch,
+    /// By their names in Kafka.
+    pub kafka: BTreeMap<String, Limit<Number>>,
+}
+
+impl FromRaw for Limits {
     type Raw = LimitArgs;
 
     fn from_raw(args: LimitArgs, _: &ArgMatches) -> Result<Self, String> {
-        let mut patch = Self::default();
+        let mut patch = QuotaPatch::default();
         patch.requests_per_second = args.requests_per_second;
         patch.publish_bytes_per_second = args.publish_bytes_per_second;
         patch.topics = args.topics;
         patch.partitions = args.partitions;
+        let given = [
+            ("producer_byte_rate", args.producer_byte_rate),
+            ("consumer_byte_rate", args.consumer_byte_rate),
+            ("request_percentage", args.request_percentage),
+            ("controller_mutation_rate", args.controller_mutation_rate),
+        ];
+        let mut kafka = BTreeMap::from_iter(
+            given.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), limit?))),
+        );
         let added = args
             .add
             .iter()
@@ -112,13 +145,11 @@ impl FromRaw for QuotaPatch {
         for limit in added.chain(args.delete.iter().map(|name| Ok((name.as_str(), "none")))) {
             let (name, value) = limit?;
             let is_repeated = match name.replace('-', "_").as_str() {
-                "producer_byte_rate"
-                | "consumer_byte_rate"
-                | "request_percentage"
-                | "controller_mutation_rate" => {
-                    return Err(format!(
-                        "{name} is one of Kafka's quotas; change it with kafka-configs.sh, or use --publish-bytes-per-second or --requests-per-second"
-                    ));
+                key @ ("producer_byte_rate" | "consumer_byte_rate") => {
+                    kafka.insert(key.to_owned(), parse_byte_rate(value)?).is_some()
+                }
+                key @ ("request_percentage" | "controller_mutation_rate") => {
+                    kafka.insert(key.to_owned(), parse_decimal(value)?).is_some()
                 }
                 "publish_bytes_per_second" => {
                     patch.publish_bytes_per_second.replace(parse_size(value)?).is_some()
@@ -127,16 +158,14 @@ impl FromRaw for QuotaPatch {
                 "topics" => patch.topics.replace(parse_number(value)?).is_some(),
                 "partitions" => patch.partitions.replace(parse_number(value)?).is_some(),
                 _ => {
-                    return Err(format!(
-                        "there is no quota {name:?}; use publish_bytes_per_second, requests_per_second, topics or partitions"
-                    ));
+                    return Err(format!("there is no quota {name:?}; `hcube quota set --help` lists them"));
                 }
             };
             if is_repeated {
                 return Err(format!("{name} is given twice; remove one"));
             }
         }
-        Ok(patch)
+        Ok(Self { own: patch, kafka })
     }
 }
 
@@ -147,6 +176,16 @@ fn parse_number(text: &str) -> Result<Limit<u32>, String> {
 
 fn parse_size(text: &str) -> Result<Limit<u64>, String> {
     (text != "none").then(|| parse_bytes(text)).transpose()
+}
+
+fn parse_byte_rate(text: &str) -> Result<Limit<Number>, String> {
+    Ok(parse_size(text)?.map(Number::from))
+}
+
+fn parse_decimal(text: &str) -> Result<Limit<Number>, String> {
+    (text != "none")
+        .then(|| text.parse().map_err(|_| format!("{text:?} is no number such as 2.5")))
+        .transpose()
 }
 
 fn parse_entity(text: &str) -> Result<String, String> {

@@ -98,6 +98,8 @@ pub struct TopicBackup {
     pub settings: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioner: Option<Partitioner>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_replicas: Option<u8>,
     /// Whether the topic is compacted, or was.
     #[serde(rename = "may_have_holes", default, skip_serializing_if = "std::ops::Not::not")]
     pub was_compacted: bool,
@@ -395,6 +397,7 @@ mod tests {
             settings: BTreeMap::new(),
             kafka_groups: Vec::new(),
             partitioner: None,
+            declared_replicas: None,
             was_compacted: false,
             had_transactions: false,
             read_replicas: 0,

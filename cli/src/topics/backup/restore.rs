@@ -320,6 +320,7 @@ impl Restore<'_> {
         let name = &topic.name;
         let mut settings = new_topic(topic.partitions.len(), topic.retention, &topic.settings)?;
         settings.partitioner = topic.partitioner;
+        settings.declared_replicas = topic.declared_replicas;
         settings.owner.clone_from(&topic.owner);
         let mut created = self.client.create_topic_with(name, &settings).await;
         if created.as_ref().is_err_and(|error| error.code() == Some(Code::Forbidden))

@@ -142,6 +142,7 @@ async fn open_target(
                 new_topic(source.topic.partitions.len(), source.topic.retention, &source.settings)?;
             settings.max_message_bytes = source.max_message_bytes;
             settings.partitioner = source.partitioner;
+            settings.declared_replicas = source.declared_replicas;
             client.create_topic_with(to, &settings).await?;
             output.info(format_args!("{to} created"));
             true

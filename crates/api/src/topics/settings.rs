@@ -70,6 +70,9 @@ pub struct NewTopic {
     /// Assigns keys to partitions. Defaults to xxh3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioner: Option<Partitioner>,
+    /// The replication factor that Kafka clients see, from 1 to 16. It changes no replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_replicas: Option<u8>,
 }
 
 impl From<CreateTopic> for NewTopic {
@@ -81,6 +84,7 @@ impl From<CreateTopic> for NewTopic {
             max_message_bytes: None,
             settings: BTreeMap::new(),
             partitioner: None,
+            declared_replicas: None,
         }
     }
 }
@@ -139,6 +143,9 @@ pub struct TopicDetails {
     /// Assigns keys to partitions. Absent for xxh3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioner: Option<Partitioner>,
+    /// The replication factor that Kafka clients see. Absent if none was declared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_replicas: Option<u8>,
     /// Absent if the topic has never asked for compaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compaction: Option<TopicCompaction>,
@@ -196,6 +203,7 @@ impl From<TopicDescription> for TopicDetails {
             max_message_bytes: None,
             settings: BTreeMap::new(),
             partitioner: None,
+            declared_replicas: None,
             compaction: None,
         }
     }

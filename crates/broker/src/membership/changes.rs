@@ -37,6 +37,7 @@ pub(crate) fn metadata_step(cx: &Context<'_>, request: &Request) -> Result<Leade
             return Err(Error::AccessTooLarge.into());
         }
         Request::ChangeAccounts(change) => MetaCommand::Accounts(*change),
+        Request::EditGroup(edit) => MetaCommand::EditGroup(*edit),
         Request::ChangeArchive(change) => MetaCommand::Archive(*change),
         Request::ChangeLosses(change) => MetaCommand::Losses(*change),
         Request::PutGroup { topic, id, name, settings } => {

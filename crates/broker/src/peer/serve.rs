@@ -196,6 +196,7 @@ impl Components {
             | Request::ChangeAccess(_)
             | Request::ChangeArchive(_)
             | Request::ChangeLosses(_)
+            | Request::EditGroup(_)
             | Request::ChangeAccounts(_) => metadata_step(cx, &call.request)?,
             Request::FetchRecords { .. }
             | Request::NodeStatus { .. }

@@ -17,7 +17,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hcube_core::access::{AccessChange, AccountChange};
 use hcube_core::archive::ArchiveChange;
-use hcube_core::consumer_group::GroupSettings;
+use hcube_core::consumer_group::{GroupEdit, GroupSettings};
 use hcube_core::ids::{ConsumerGroupId, NodeId, ProducerId, ShardId, Slot, TopicId, Vertex};
 use hcube_core::load::LoadReport;
 use hcube_core::meta::{Annotations, Change, Changed, LossChange, Member, TopicUpdate};
@@ -291,6 +291,7 @@ requests! {
     /// From a replica that was replaced, with the offsets that only it had, or from an administrator who has restored disks.
     ReportLoss { slot: Slot, lost: Box<LostEntries> } -> (),
     ChangeLosses(Box<LossChange>) -> Changed,
+    EditGroup(Box<GroupEdit>) -> TopicInfo,
 }
 
 impl Ask for Request {

@@ -13,7 +13,7 @@ use crate::access::{
 };
 use crate::archive::ArchiveChange;
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::consumer_group::{ConsumerGroup, GroupSettings};
+use crate::consumer_group::{ConsumerGroup, GroupEdit, GroupSettings};
 use crate::history::HistoryPoint;
 use crate::ids::{ConsumerGroupId, TopicId};
 use crate::limits;
@@ -78,7 +78,7 @@ pub enum MetaCommand {
     },
     /// Tag 9. Needs [`feature::TOPIC_UPDATES`](crate::feature::TOPIC_UPDATES).
     UpdateTopic(TopicUpdate),
-    /// Tag 10. Needs [`feature::ACCOUNTS`](crate::feature::ACCOUNTS).
+    /// Tag 10. Needs its [`AccountChange::level`].
     Accounts(AccountChange),
     /// Tag 11. Needs [`feature::ARCHIVE`](crate::feature::ARCHIVE).
     Archive(ArchiveChange),
@@ -86,6 +86,8 @@ pub enum MetaCommand {
     Losses(LossChange),
     /// Tag 13: A [check](crate::history) with its random number. Needs [`feature::HISTORIES`](crate::feature::HISTORIES).
     Check(u64),
+    /// Tag 14. Needs [`feature::GROUP_EDITS`](crate::feature::GROUP_EDITS).
+    EditGroup(GroupEdit),
 }
 
 /// Effect of a successful [`MetaCommand`].
@@ -191,6 +193,7 @@ impl Meta {
             MetaCommand::PutGroup { topic, id, name, settings } => {
                 self.put_group(&topic, id, name, settings).map(Effect::Topic)
             }
+            MetaCommand::EditGroup(edit) => self.edit_group(edit).map(Effect::Topic),
             MetaCommand::DeleteGroup { topic, id, group } => {
                 self.delete_group(&topic, id, group).map(Effect::Topic)
             }
@@ -300,6 +303,16 @@ impl Meta {
             }
         }
         self.replace_topic(changed)
+    }
+
+    fn edit_group(&mut self, edit: GroupEdit) -> Result<Arc<Topic>, CommandError> {
+        let before = match self.existing(&edit.topic, edit.id)?.group(&edit.name) {
+            Some(group) => group.settings.clone(),
+            None if edit.may_create => GroupSettings::default(),
+            None => return Err(CommandError::UnknownGroup),
+        };
+        let after = edit.apply(before);
+        self.put_group(&edit.topic, edit.id, edit.name, Some(after))
     }
 
     fn delete_group(
@@ -432,6 +445,10 @@ impl MetaCommand {
                 out.u8(13);
                 out.u64(*number);
             }
+            Self::EditGroup(edit) => {
+                out.u8(14);
+                write_postcard(&mut out, edit);
+            }
         }
         out.into()
     }
@@ -474,6 +491,14 @@ impl MetaCommand {
             11 => Self::Archive(read_postcard(&mut reader)?),
             12 => Self::Losses(read_postcard(&mut reader)?),
             13 => Self::Check(reader.u64("check")?),
+            14 => {
+                let edit: GroupEdit = read_postcard(&mut reader)?;
+                // Each setting has limits of its own, so the edit is then valid for every group.
+                edit.apply(GroupSettings::default())
+                    .check()
+                    .map_err(|_| DecodeError::Invalid("settings of a group"))?;
+                Self::EditGroup(edit)
+            }
             tag => return Err(DecodeError::Unknown { what: "metadata command", value: tag.into() }),
         };
         reader.finish()?;

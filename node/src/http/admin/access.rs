@@ -9,17 +9,18 @@ use hcube_api::accounts::{
 };
 use hcube_api::acls::{AclBinding, AclList};
 use hcube_api::admin::is_invitation;
-use hcube_api::quotas::QuotasPatch;
+use hcube_api::quotas::{ALL_USERS, QuotaPatch, QuotasPatch, UserQuotas};
 use hcube_api::{Code, Problem, json};
 use hcube_core::access::{
-    AccessChange, AccountChange, Identity, Principal, Right, RightsChange, ScramCredential, ScramMechanism,
-    TokenSecret, UserName, rights_for,
+    AccessChange, AccountChange, ClientQuotaChange, Identity, Principal, Right, RightsChange,
+    ScramCredential, ScramMechanism, TokenSecret, UserName, rights_for,
 };
 use hcube_core::feature;
 use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
 use hcube_tls::scram;
 use http::StatusCode;
+use serde_json::Number;
 
 use super::members::AdminService;
 use super::quotas::QuotaScope;
@@ -29,6 +30,7 @@ use crate::http::response;
 use crate::service::Service;
 use crate::service::access::accounts::{SALT_ALPHABET, SALT_BYTES};
 use crate::service::access::caller::since_1970_ms;
+use crate::service::access::user_quotas;
 
 impl AdminService<'_> {
     /// `GET /v1/access`
@@ -53,8 +55,9 @@ impl AdminService<'_> {
 
     /// `PATCH /v1/access/quotas`
     pub async fn alter_quotas(&self, service: &Service, body: &[u8]) -> Result<Response, Problem> {
-        let QuotasPatch { default, tenants, .. } = json::from_slice(body)?;
-        if service.node.config().is_pod {
+        let QuotasPatch { default, tenants, users, .. } = json::from_slice(body)?;
+        let has_tenants = default != QuotaPatch::default() || !tenants.is_empty();
+        if has_tenants && service.node.config().is_pod {
             return Err(Problem::invalid(
                 "the operator would undo this; change spec.access.quotas of the Hypercube instead",
             ));
@@ -69,6 +72,10 @@ impl AdminService<'_> {
         let mut added =
             after.tenants.keys().filter(|tenant| !meta.access.quotas.tenants.contains_key(*tenant));
         added.try_for_each(|tenant| check_exists(&meta, tenant))?;
+        let of_users = user_changes(&meta, &users)?;
+        if !of_users.is_empty() {
+            self.broker.change_accounts(AccountChange::SetClientQuotas(of_users)).await?;
+        }
         self.change_access(AccountChange::AlterQuotas(default.into(), tenants)).await
     }
 
@@ -244,6 +251,29 @@ impl AdminService<'_> {
         self.broker.change_accounts(change).await?;
         Ok(self.access_rules())
     }
+}
+
+fn user_changes(meta: &Meta, users: &UserQuotas<Option<Number>>) -> Result<Vec<ClientQuotaChange>, Problem> {
+    let mut changes = Vec::new();
+    for (principal, values) in users {
+        let user = match principal.parse() {
+            _ if principal == ALL_USERS => None,
+            Ok(Principal::User(user)) => Some(user),
+            _ => {
+                return Err(Problem::invalid(format!(
+                    "only users have Kafka's quotas; write User:NAME or {ALL_USERS}, not \"{principal:.100}\""
+                )));
+            }
+        };
+        let has_quotas = meta.accounts.quotas.iter().any(|(other, _)| other == user.as_ref());
+        if user.is_some() && !has_quotas && values.values().any(Option::is_some) {
+            check_exists(meta, principal)?;
+        }
+        let values =
+            values.iter().map(|(name, value)| (name.as_str(), value.as_ref().and_then(Number::as_f64)));
+        changes.extend(user_quotas::changes(user.as_ref(), values)?);
+    }
+    Ok(changes)
 }
 
 /// Refuses a mistyped token or user. Other identities are not stored, and neither are users with certificates.

@@ -30,8 +30,8 @@ pub(in crate::kafka) struct ConnectionTransactions {
 #[derive(Debug, Default)]
 struct Remembered {
     stamps: ConnectionStamps,
-    /// The number of the last producer of a user, and the ID that it has.
-    user_id: Option<(u64, TransactionalId)>,
+    /// The number of the last producer of a user, and its transactional ID: the shared or the private one.
+    resolved_id: Option<(u64, TransactionalId)>,
     has_refused_commit: bool,
 }
 
@@ -99,7 +99,7 @@ impl ConnectionTransactions {
         let producer = ProducerEpoch { number: number.cast_unsigned(), epoch: epoch.cast_unsigned() };
         let mut id = broker.transactional_id(name.as_str(), AccessAction::Write)?;
         if let Some(private) = broker.caller.private_id(&id) {
-            let known = self.own.lock().user_id.clone();
+            let known = self.own.lock().resolved_id.clone();
             match known.filter(|(known, of)| *known == producer.number && [&id, &private].contains(&of)) {
                 Some((_, known)) => id = known,
                 None => {
@@ -107,7 +107,7 @@ impl ConnectionTransactions {
                     if state.is_some_and(|state| state.producer().number == producer.number) {
                         id = private;
                     }
-                    self.own.lock().user_id = Some((producer.number, id.clone()));
+                    self.own.lock().resolved_id = Some((producer.number, id.clone()));
                 }
             }
         }

@@ -9,6 +9,7 @@ use hcube_core::topic::Name;
 
 use super::caller::Caller;
 use super::token_use::secrets;
+use super::user_quotas;
 use crate::service::broker::BrokerClient;
 use crate::service::error::needs_level;
 
@@ -77,6 +78,7 @@ impl BrokerClient {
         details.observing_grants.clone_from(&meta.accounts.observing_grants);
         details.observing_tokens.clone_from(&meta.accounts.observing_tokens);
         details.token_rights.clone_from(&meta.accounts.token_rights);
+        details.user_quotas = user_quotas::described(&meta.accounts.quotas);
         details.secrets = secrets(&meta, None);
         details.blocked_users = meta.accounts.blocked_users.iter().map(ToString::to_string).collect();
         details

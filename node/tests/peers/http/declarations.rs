@@ -1,5 +1,6 @@
 //! Declaring twice changes nothing, and changing one setting leaves the others.
 
+use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -58,6 +59,37 @@ async fn a_group_keeps_the_settings_that_a_request_leaves_out() {
     {
         assert_eq!(group(&cube, 0, Method::PATCH, change).await.code(), code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_changes_of_a_group_all_take_effect() {
+    let cube = TestHypercube::new(3).await;
+    cube.create("t", 1).await;
+    for round in 1..6 {
+        let expected = json!({"attempts": 10 + round, "lease_ms": 1000 * round, "backoff_ms": [round]});
+        let fields = expected.as_object().unwrap();
+        let changes = fields.iter().enumerate();
+        join_all(
+            changes.map(|(vertex, (name, value))| group(&cube, vertex, Method::PUT, json!({name: value}))),
+        )
+        .await;
+        let found = group(&cube, 0, Method::PUT, json!({})).await.json();
+        assert!(fields.iter().all(|(name, value)| found[name] == *value), "{found}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_keeps_its_declared_replicas() {
+    let cube = TestHypercube::new(1).await;
+    let declare = async |factor| {
+        send(cube.put(0, "/v1/topics/t").body(json!({"declared_replicas": factor}).to_string())).await
+    };
+    assert_eq!(declare(0).await.code(), "invalid-argument");
+    for status in [201, 200] {
+        let declared = declare(5).await;
+        assert_eq!((declared.status, &declared.json()["declared_replicas"]), (status, &json!(5)));
+    }
+    assert_eq!(declare(2).await.code(), "topic-exists");
 }
 
 #[tokio::test(flavor = "multi_thread")]

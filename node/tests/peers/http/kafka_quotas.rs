@@ -122,6 +122,15 @@ async fn quotas_are_described_as_declared_and_outlive_a_new_policy() {
     ] {
         assert_eq!(describe(admin, filter).await, expected, "{filter:?}");
     }
+
+    let patch = json!({"users": {"User:alice": {PRODUCER: null, "request_percentage": 7}}});
+    let details =
+        send(cube.admin(0, Method::PATCH, "/v1/access/quotas").body(patch.to_string())).await.json();
+    assert_eq!(
+        details["user_quotas"],
+        json!({"User:*": {CONSUMER: 7}, "User:alice": {"request_percentage": 7}})
+    );
+    assert_eq!(describe(admin, None).await, [all[0], "alice request_percentage=7"]);
 }
 
 /// Reads from the beginning. Returns the bytes and the throttle time.

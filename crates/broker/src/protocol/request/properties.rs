@@ -100,7 +100,7 @@ impl Request {
             Self::RegisterPublisher { .. } => write("register-publisher"),
             Self::UnregisterPublisher { .. } => write("unregister-publisher"),
             // A late retry could revert newer settings.
-            Self::PutGroup { settings: Some(_), .. } => write("put-group"),
+            Self::PutGroup { settings: Some(_), .. } | Self::EditGroup(_) => write("put-group"),
             Self::PutGroup { settings: None, .. } => idempotent_write("put-group"),
             Self::DeleteGroup { .. } => write("delete-group"),
             // A late retry could set the group back again.
@@ -156,6 +156,7 @@ impl Request {
             },
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
             Self::ChangeAccounts(change) => change.level(),
+            Self::EditGroup(_) => feature::GROUP_EDITS,
             Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,
@@ -224,6 +225,7 @@ impl Request {
             | Self::ForceMetadata { .. }
             | Self::ChangeAccess(_)
             | Self::ChangeAccounts(_)
+            | Self::EditGroup(_)
             | Self::PutGroup { .. }
             | Self::DeleteGroup { .. }
             | Self::Repair { .. }

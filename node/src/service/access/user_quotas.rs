@@ -1,0 +1,52 @@
+//! Kafka's four quotas of users, as both protocols change and describe them. Pure.
+
+use hcube_api::Problem;
+use hcube_api::quotas::{ALL_USERS, UserQuotas};
+use hcube_core::access::{ClientQuotaChange, ClientQuotaKey, ClientQuotas, UserName};
+use serde_json::Number;
+
+/// The changes for one user, or for the default of users. A value of `None` removes a quota.
+///
+/// # Errors
+/// `invalid-argument`.
+pub(crate) fn changes<'n>(
+    user: Option<&UserName>,
+    values: impl IntoIterator<Item = (&'n str, Option<f64>)>,
+) -> Result<Vec<ClientQuotaChange>, Problem> {
+    let mut changes: Vec<ClientQuotaChange> = Vec::new();
+    for (name, value) in values {
+        let key =
+            ClientQuotaKey::VALUES.iter().copied().find(|key| key.as_str() == name).ok_or_else(|| {
+                let known: Vec<_> = ClientQuotaKey::VALUES.iter().map(|key| key.as_str()).collect();
+                Problem::invalid(format!("users have no quota \"{name:.80}\"; use {}", known.join(", ")))
+            })?;
+        if changes.iter().any(|other| other.key == key) {
+            return Err(Problem::invalid(format!("the request changes {key} twice")));
+        }
+        let bits = value.map(|value| check_value(key, value).map(f64::to_bits)).transpose()?;
+        changes.push(ClientQuotaChange { user: user.cloned(), key, bits });
+    }
+    Ok(changes)
+}
+
+fn check_value(key: ClientQuotaKey, value: f64) -> Result<f64, Problem> {
+    let is_bytes = matches!(key, ClientQuotaKey::ProducerBytes | ClientQuotaKey::ConsumerBytes);
+    if value.is_finite() && value > 0.0 && (!is_bytes || value.fract() == 0.0) {
+        return Ok(value);
+    }
+    let kind = if is_bytes { "whole number" } else { "number" };
+    Err(Problem::invalid(format!("{key} must be a {kind} above 0, not {value}")))
+}
+
+pub(crate) fn described(quotas: &ClientQuotas) -> UserQuotas<Number> {
+    let users = quotas.iter().map(|(user, values)| {
+        let values = values.filter_map(|(key, value)| Some((key.as_str().to_owned(), number(value)?)));
+        (user.map_or(ALL_USERS, UserName::principal).to_owned(), values.collect())
+    });
+    users.collect()
+}
+
+/// A whole number has no decimal point, so that it returns as it was sent.
+fn number(value: f64) -> Option<Number> {
+    value.to_string().parse().ok()
+}
