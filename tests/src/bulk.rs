@@ -1,39 +1,19 @@
-//! Bulk loading and concurrent requests for the measurement programs.
+//! Many requests at a time.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use reqwest::blocking::{Client, RequestBuilder};
-use serde_json::json;
 
 use crate::http::{self, HttpResponse};
 
 /// Concurrent clients. More than a peer needs to fill its batches.
 const CLIENTS: u64 = 16;
-/// Bytes of each message of a [`batch`].
-const MESSAGE_BYTES: usize = 1000;
-/// Messages of a [`batch`]. Together they are nearly 3 MiB; a publish may have 4 MiB.
-const BATCH_MESSAGES: usize = 3000;
-pub const BATCH_BYTES: u64 = (MESSAGE_BYTES * BATCH_MESSAGES) as u64;
 /// Pause before a request to an overloaded peer is retried.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The NDJSON body of one large publish. All messages differ, so that they do not compress well.
-pub fn batch(number: u64) -> Vec<u8> {
-    let mut body = Vec::with_capacity(BATCH_MESSAGES * (MESSAGE_BYTES + 20));
-    for message in 0..BATCH_MESSAGES {
-        let head = format!("{number}-{message}-");
-        let rest: String = (head.len()..MESSAGE_BYTES)
-            .map(|at| char::from(b'a' + ((at * 7 + message) % 26) as u8))
-            .collect();
-        body.extend_from_slice(json!({ "value": head + &rest }).to_string().as_bytes());
-        body.push(b'\n');
-    }
-    body
-}
-
-pub fn print_progress(text: &str) {
+fn print_progress(text: &str) {
     // There is nowhere to report that stderr is closed.
     let _ = writeln!(std::io::stderr(), "{text}");
 }

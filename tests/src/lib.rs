@@ -10,7 +10,6 @@ pub mod bulk;
 pub mod cgroup;
 pub mod cluster;
 pub mod events;
-pub mod figure_table;
 pub mod file_publisher;
 pub mod history;
 pub mod http;

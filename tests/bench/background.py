@@ -1,4 +1,18 @@
-"""The benchmark behind tests/bench/background, which describes the options."""
+"""Measures how work in the background delays a publisher, on one server: a read of cold data, the check of all files, a compaction,
+and a copy to a new peer. Also measures reads by key. Kafka takes part in the read and the compaction.
+
+  tests/bench/run background [OPTION]...
+
+  --mib N              size of the topic, which has one partition; 4096 by default
+  --keys N             1000000 by default. Each key is published once, and the other messages have random keys
+  --value-bytes N      1024 by default
+  --rounds N           3 by default
+  --systems NAME...    hcube, kafka or both
+
+The topic is loaded first. Compaction is switched on when the server is idle. The data is in TMPDIR, and needs up to twice the
+size of the topic.
+Ctrl-C stops the server and removes its data.
+"""
 
 import argparse
 import itertools
@@ -293,7 +307,7 @@ def cell(values: list[float]) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="tests/bench/background")
+    parser = argparse.ArgumentParser(prog="tests/bench/run background", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=4096)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=1024)

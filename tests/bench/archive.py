@@ -1,4 +1,14 @@
-"""The benchmark behind tests/bench/archive, which describes the options."""
+"""Measures the goals of the archive, with SeaweedFS as its S3 server.
+
+  tests/bench/run archive [PART...] [--peers N] [--gib GIB...] [--seconds S] [--rounds N] [--interval S] [--rate MESSAGES]
+
+  latency    p99 of publishing with and without the archive, in turns, with the store in /dev/shm
+  loss       the acknowledged messages that a total loss costs, shortly before the next checkpoint
+  stored     for each size: further memory of a peer, and the time of a restore beside that of a download
+  growth     the size of the store under a steady load with retention. Its interval is 1 s, and its window 10 s
+
+Messages have 1 KiB. The rate is a tenth of the measured peak, unless --rate sets it. `stored` needs five times its size in TMPDIR.
+"""
 
 import argparse
 import json
@@ -19,7 +29,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from background_bench import MIB, percentile
+from background import MIB, percentile
 from clusters import HCUBE, Cluster, eventually, hcube, run, running
 from confluent_kafka import KafkaError, Message, Producer
 
@@ -237,7 +247,7 @@ def growth(options: argparse.Namespace) -> None:
 
 def main() -> None:
     parts = {part.__name__: part for part in [latency, loss, stored, growth]}
-    parser = argparse.ArgumentParser(prog="tests/bench/archive")
+    parser = argparse.ArgumentParser(prog="tests/bench/run archive", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(parts))
     parser.add_argument("--gib", type=float, nargs="+", default=[1, 10])
     for name, default in {"peers": 3, "seconds": 60, "rounds": 5, "interval": 30, "rate": 0}.items():
