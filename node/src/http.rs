@@ -40,8 +40,8 @@ use std::sync::Arc;
 
 pub(crate) use self::connection::{HttpConnection, Version, refuse};
 pub(crate) use self::host::Hosts;
-use crate::port_tls::PortTls;
 use crate::service::Service;
+use crate::service::port_tls::PortTls;
 
 /// What the handlers of both ports share.
 #[derive(Debug)]

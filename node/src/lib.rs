@@ -7,38 +7,20 @@
 //! - another founder sends the genesis,
 //! - a member sends an invitation, after this node was added to its hypercube.
 //!
-//! After that, [`Node::handle`] serves requests.
+//! After that, [`Node::handle`] serves requests. The modules `http` and `kafka` import `service`, which imports `peer`.
 
-pub mod auth;
-mod blocking_task;
-mod bootstrap;
-pub mod config;
-mod core_runtime;
-mod discard;
-mod dns_check;
-mod engine;
-mod handle;
 mod http;
-mod inbox;
 mod kafka;
-mod links;
-mod memory_limit;
-mod memory_shares;
-mod metrics;
-mod node;
-mod own_addresses;
-mod port_tls;
-mod restore;
+mod peer;
 pub mod run;
 pub mod server;
 mod service;
-mod socket;
-mod waiting;
 
-pub use bootstrap::Error as MembershipError;
-pub use config::Config;
-pub use engine::Error as EngineError;
-pub use handle::Handle;
-pub use links::linked_peers;
-pub use metrics::Metrics;
-pub use node::{BootstrapError, BootstrapParams, Node, NodeStartError};
+pub use peer::bootstrap::Error as MembershipError;
+pub use peer::config::{self, Config};
+pub use peer::engine::Error as EngineError;
+pub use peer::handle::Handle;
+pub use peer::links::linked_peers;
+pub use peer::metrics::Metrics;
+pub use peer::node::{BootstrapError, BootstrapParams, Node, NodeStartError};
+pub use service::auth;

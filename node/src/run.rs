@@ -16,11 +16,12 @@ use hcube_process::{ShutdownSignal, ShutdownSignals};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::auth::trusted_issuers;
-use crate::config::{self, Secret};
-use crate::own_addresses::is_address;
+use crate::peer::config::{self, Secret};
+use crate::peer::memory_limit;
+use crate::peer::own_addresses::is_address;
 use crate::server::{self, AccessConfig, Server};
-use crate::{Config, Node, memory_limit};
+use crate::service::auth::trusted_issuers;
+use crate::{Config, Node};
 
 /// How long the process waits for blocked threads when it exits.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);

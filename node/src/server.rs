@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 use self::listener::Listener;
 use crate::Node;
 use crate::http::{AppState, Hosts, router};
-use crate::port_tls::PortTls;
 use crate::service::Service;
 use crate::service::access::admission::Senders;
 use crate::service::access::token_use;
 use crate::service::cluster::phase::{self, Phase};
 use crate::service::cluster::ready;
 use crate::service::kafka_groups::kafka_lag;
+use crate::service::port_tls::PortTls;
 
 pub use crate::service::cluster::shared_hosts::SharedHost;
 pub use crate::service::{AccessConfig, Config};

@@ -2,15 +2,18 @@
 
 pub(crate) mod access;
 pub(crate) mod archive;
+pub mod auth;
 pub(crate) mod broker;
 pub(crate) mod cluster;
 pub(crate) mod error;
 pub(crate) mod groups;
 pub(crate) mod kafka_groups;
 pub(crate) mod limits;
+pub(crate) mod port_tls;
 pub(crate) mod publish;
 pub(crate) mod reads;
 pub(crate) mod scrape;
+pub(crate) mod socket;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod topics;
@@ -22,12 +25,12 @@ use std::sync::Arc;
 
 use hcube_api::messages::PublishLimits;
 use hcube_api::origin::WebOrigin;
-use hcube_core::meta::TypedSettings;
+use hcube_metadata::TypedSettings;
 use tokio::sync::{Semaphore, watch};
 
+use self::auth::IssuerConfig;
 use crate::Node;
-use crate::auth::IssuerConfig;
-use crate::memory_shares as shares;
+use crate::peer::memory_shares as shares;
 use access::audit::AuditLog;
 use access::clients::ClientRegistry;
 use access::control::AccessControl;
@@ -185,7 +188,7 @@ pub(crate) struct Service {
     pub reported_leaders: cluster::reported_leaders::ReportedLeaders,
     pub round_robin: RoundRobin,
     pub atomic_ids: transactions::atomic::IdPool,
-    pub known_stamps: Arc<parking_lot::Mutex<hcube_broker::stamps::KnownStamps>>,
+    pub known_stamps: Arc<parking_lot::Mutex<hcube_protocol::stamps::KnownStamps>>,
     pub feeds: Feeds,
     pub read_cache: ReadCache,
     pub kafka_reads: KafkaReads,

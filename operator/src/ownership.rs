@@ -37,7 +37,7 @@ pub async fn check(context: &Context, hypercube: &Hypercube) -> Result<Option<Ac
     let other = owner.clone().unwrap_or_default();
     let mut decision = context.ownership.decide(uid, own, owner.as_deref(), now);
     if let OwnershipDecision::BackOff { pause, is_new } = decision {
-        decision = match lease::is_held(context, &other).await {
+        decision = match lease::is_current(context, &other).await {
             Some(true) => OwnershipDecision::BackOff { pause: pause.min(LEASE_CHECK_INTERVAL), is_new },
             Some(false) => {
                 context.ownership.forget(uid);

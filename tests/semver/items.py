@@ -33,6 +33,8 @@ class Surface:
         # The types in signatures. Programs use them even if they are not exported.
         self.mentioned: list[tuple[str, Found]] = []
         self.described: set[int] = set()
+        # The line and the target of each `From` whose target was not described before.
+        self.conversions: list[tuple[str, Json]] = []
         # The parameters of the current type that have a default. Programs need not name them, so they count as that default.
         self.defaults: Json = {}
 
@@ -46,6 +48,8 @@ class Surface:
                 # Also if it is exported, because an earlier version may only have mentioned it.
                 exported.discard(id(item))
                 yield from self.describe(name, crate, item)
+        # Programs can only use a conversion if a signature has its target.
+        yield from (line for line, target in self.conversions if id(target) in self.described)
 
     def find(self, crate: Json, key: int) -> Found | None:
         if summary := crate["paths"].get(str(key)):
@@ -142,7 +146,13 @@ class Surface:
         if block["blanket_impl"] or block["is_negative"] or (trait and trait["path"].split("::")[-1] in UNSTABLE_TRAITS):
             return
         if trait:
+            known = len(self.mentioned)
             path = f"{path} implements {self.text(crate, {key: block[key] for key in ('trait', 'for', 'generics')})}"
+            target = block["for"].get("resolved_path") if trait["path"].split("::")[-1] == "From" else None
+            if target and (found := self.find(crate, target["id"])) and id(found[1]) not in self.described:
+                del self.mentioned[known:]
+                self.conversions.append((path, found[1]))
+                return
             yield path
         for item in members(crate, block["items"]):
             if not trait or "assoc_type" in item["inner"]:

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use hcube_api::accounts::RESOURCES;
 use hcube_cli_common::units::{Bound, parse_duration};
-use hcube_core::access::{AccessAction, Grantee, InvalidUser, Principal, UserName};
+use hcube_core::access::{Grantee, InvalidUser, Principal, UserName};
 use hcube_core::topic::Name;
+use hcube_metadata::access::AccessAction;
 
 use super::rights::{AlterMode, RightPairs};
 use crate::args::checked::Checked;

@@ -5,11 +5,11 @@ pub mod args;
 use std::collections::BTreeMap;
 
 use hcube_api::accounts::AccessDetails;
-use hcube_api::quotas::{ALL_USERS, QuotaPatch, QuotasPatch, UserQuotas};
+use hcube_api::quotas::{QuotaPatch, QuotasPatch, UserQuotas};
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table, grouped};
-use hcube_core::access::{Quota, Quotas, check_namespace};
+use hcube_core::access::{ALL_USERS, Quota, Quotas, check_namespace};
 use serde::Serialize;
 use serde_json::Number;
 

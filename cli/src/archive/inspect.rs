@@ -7,7 +7,7 @@ use hcube_cli_common::archive::{size_text, time_text};
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::output::{Output, Table, counted, grouped, print_error};
 use hcube_cli_common::progress::Progress;
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 use hcube_objects::{ObjectStores, location_of, run_job};
 use serde_json::json;
 use tokio::sync::watch;

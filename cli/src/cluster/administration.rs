@@ -13,9 +13,9 @@ use hcube_cli_common::output::Output;
 use hcube_cli_common::peer_name;
 use hcube_cli_common::progress::Progress;
 use hcube_client::Client;
-use hcube_core::cube::Cube;
 use hcube_core::ids::ClusterId;
 use hcube_local::fleet::pending_slots;
+use hcube_metadata::cube::Cube;
 
 use crate::cluster::args::AdminArgs;
 use crate::install::local;

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use anyhow::bail;
 use hcube_api::cluster::{Cluster, MemberState, MemberSummary, PartitionRoute};
 use hcube_api::label::Label;
-use hcube_core::cube::Cube;
 use hcube_core::ids::Vertex;
+use hcube_metadata::cube::Cube;
 
 use crate::cluster::args::Theme;
 

@@ -9,7 +9,7 @@ use hcube_api::label::Label;
 use hcube_cli_common::output::Output;
 use hcube_cli_common::peer_name;
 use hcube_client::{Client, Error};
-use hcube_core::cube::Cube;
+use hcube_metadata::cube::Cube;
 use tokio::time::timeout;
 
 /// Timeout for each peer.

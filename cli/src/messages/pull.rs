@@ -11,8 +11,8 @@ use hcube_cli_common::peer_name;
 use hcube_cli_common::printer::Printer;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
-use hcube_core::cube::Cube;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_metadata::cube::Cube;
 
 use super::stored::{StoredMessages, StoredQuery};
 use crate::args::position::Position;

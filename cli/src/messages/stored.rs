@@ -359,7 +359,7 @@ async fn open_topic(
     let mut partitions: Vec<&Partition> =
         topic.partitions.iter().filter(|one| only.is_none_or(|only| only == one.partition)).collect();
     if let Some(replica) = query.replica.as_ref().filter(|_| only.is_none()) {
-        partitions = held(name, partitions, replica, output)?;
+        partitions = hosted(name, partitions, replica, output)?;
     }
     let until = match &query.read.until {
         Some(until) => Some(until.to_cursor(client, name, only).await?),
@@ -429,15 +429,15 @@ pub async fn skip_deleted(
 }
 
 /// The partitions that have a replica at this vertex. The others are reported on stderr.
-fn held<'p>(
+fn hosted<'p>(
     topic: &Name,
     partitions: Vec<&'p Partition>,
     replica: &Label,
     output: &Output,
 ) -> Result<Vec<&'p Partition>, Error> {
-    let holds = |partition: &&Partition| partition.replicas.iter().any(|held| held.label == *replica);
-    let (held, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(holds);
-    if held.is_empty() {
+    let holds = |partition: &&Partition| partition.replicas.iter().any(|hosted| hosted.label == *replica);
+    let (hosted, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(holds);
+    if hosted.is_empty() {
         return Err(Error::InvalidArgument(format!(
             "peer {replica} has no replica of {topic}; to find the replicas, run `hcube replica list`"
         )));
@@ -448,7 +448,7 @@ fn held<'p>(
             (if others.len() == 1 { "partition" } else { "partitions" }, lines::ranges(&others));
         output.info(format_args!("peer {replica} has no replica of {noun} {others}"));
     }
-    Ok(held)
+    Ok(hosted)
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use hcube_api::label::Label;
 use hcube_api::topics::{
     CompactionMode, OffsetRange, PartitionCompaction, RetentionPolicy, TopicCompaction, TopicSummary,
 };
-use hcube_core::cube::Cube;
 use hcube_core::ids::{NodeId, Slot, TopicId, Vertex};
 use hcube_core::topic::Name;
+use hcube_metadata::cube::Cube;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::crossterm::event::{KeyCode, KeyEvent};

@@ -15,7 +15,7 @@ use hcube_cli_common::printer::local_time;
 use hcube_cli_common::units::Bound;
 use hcube_client::Client;
 use hcube_core::access::TopicPattern;
-use hcube_core::meta::settings::CLEANUP_POLICY;
+use hcube_core::setting_names::CLEANUP_POLICY;
 use hcube_core::topic::Name;
 use jiff::tz::TimeZone;
 use serde::Serialize;

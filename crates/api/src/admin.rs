@@ -8,7 +8,7 @@ mod scrub;
 
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Vertex};
 use hcube_core::limits;
-use hcube_core::meta;
+use hcube_core::meta::Founder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -143,7 +143,7 @@ fn check_addresses(
     Ok(())
 }
 
-impl From<BootstrapMember> for meta::Founder {
+impl From<BootstrapMember> for Founder {
     fn from(founder: BootstrapMember) -> Self {
         let BootstrapMember { incarnation, vertex, peer_address, client_address, zone } = founder;
         Self { incarnation, vertex, zone, peer_address, client_address }

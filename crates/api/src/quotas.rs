@@ -7,10 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Number;
 
-/// In [`UserQuotas`], the default of the users that have no value of their own.
-pub const ALL_USERS: &str = "User:*";
-
-/// Values of Kafka's quotas, by `User:NAME` and by their names in Kafka.
+/// Values of Kafka's quotas, by `User:NAME` and by their names in Kafka. `User:*` has the defaults.
 pub type UserQuotas<V> = BTreeMap<String, BTreeMap<String, V>>;
 
 /// Body of `PATCH /v1/access/quotas`. Tenants that are left out keep their limits.

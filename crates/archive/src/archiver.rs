@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::task::Poll;
 
-use hcube_broker::archive::{ArchiveInput, ArchiveOutput, RoundAnswer};
-use hcube_broker::{Answer, Now};
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveState};
 use hcube_core::ids::NodeId;
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveState};
+use hcube_protocol::archive::{ArchiveInput, ArchiveOutput, RoundAnswer};
+use hcube_protocol::{Answer, Now};
 
 use crate::config::Config;
 use crate::fetch::{AbsentRecords, fetch};

@@ -1,8 +1,8 @@
 //! The chain of checkpoints in a store: reading, searching, and the fence around its end.
 
 use bytes::Bytes;
-use hcube_core::archive::{ArchiveCause, ArchiveProblem, RestorePoint};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem, RestorePoint};
 
 use crate::checkpoint::{CHECKPOINTS, Checkpoint};
 use crate::notes::ChainNote;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hcube_broker::PartitionId;
-use hcube_core::archive::{ArchiveCause, ArchiveState, ArchiveSummary, RestorePoint};
 use hcube_core::ids::{ClusterId, ShardId};
+use hcube_metadata::archive::{ArchiveCause, ArchiveState, ArchiveSummary, RestorePoint};
+use hcube_protocol::PartitionId;
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::ObjectPart;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::CompactionMarks;
-use hcube_broker::{Answer, PartitionId};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::CompactionMarks;
+use hcube_protocol::{Answer, PartitionId};
 
 use crate::catalog::ShardCatalog;
 use crate::checkpoint::Checkpoint;

@@ -2,9 +2,9 @@
 //!
 //! A takeover is *abandoned* if its hypercube has written no further checkpoint. It owns nothing, and hides no restore point.
 
-use hcube_core::archive::{ArchiveCause, ArchiveProblem, RestorePoint};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem, RestorePoint};
 
 use crate::chain::{last_readable, listing, read, read_point, search};
 use crate::checkpoint::Checkpoint;

@@ -9,11 +9,11 @@ mod records;
 mod selection;
 mod takeover;
 
-use hcube_core::archive::{ArchiveCause, ArchiveLocation};
 use hcube_core::ids::{ClusterId, NodeId};
-use hcube_core::meta::Meta;
 use hcube_log::Op;
 use hcube_log::disk::Disk;
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation};
 
 use self::inspect::{ArchiveListing, Verification};
 use self::plan::{RestoreOrder, RestorePlan};

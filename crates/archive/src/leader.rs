@@ -13,8 +13,8 @@ pub(crate) mod sweep;
 use std::collections::BTreeSet;
 
 use futures_util::future::join3;
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveProblem, ArchiveSettings, ArchiveState};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveProblem, ArchiveSettings, ArchiveState};
 
 use self::change::change;
 use self::findings::StoreFindings;
@@ -86,6 +86,7 @@ impl Rounds<'_> {
         let mut interval_ms = 0;
         loop {
             let state = self.io().meta().archive.clone();
+            // The archive was disabled.
             let Some(settings) = &state.settings else { return };
             self.bucket.sentinel.set(state.summary.number);
             if std::mem::replace(&mut interval_ms, settings.interval_ms) != settings.interval_ms {
@@ -188,6 +189,7 @@ impl Rounds<'_> {
     async fn follow_notes(&mut self, listed: &[ChainNote]) {
         self.notes.retain(|note| listed.contains(note));
         for &note in listed {
+            // Only damage is a finding.
             let ChainNote::Damaged(shard, object) = note else { continue };
             if self.notes.insert(note) {
                 let damage = self.bucket.damaged(&object.key(shard), "has failed `hcube archive verify`");

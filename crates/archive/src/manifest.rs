@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_broker::PartitionId;
-use hcube_broker::slot::CompactionMarks;
 use hcube_core::ids::{ProducerId, ShardId};
+use hcube_protocol::PartitionId;
+use hcube_protocol::slot::CompactionMarks;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +87,7 @@ pub(crate) struct RowExtent {
     /// Exclusive.
     pub end: u64,
     /// Whether the part has further rows outside of these offsets.
-    pub is_cut: bool,
+    pub is_trimmed: bool,
     /// The leader's timestamp of the part's last row.
     pub last_ms: u64,
     /// No record has a later timestamp for Kafka consumers.

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hcube_core::archive::ArchiveLocation;
+use hcube_metadata::archive::ArchiveLocation;
 
 /// An operation to execute once, concurrently with others. Each needs a [`StoreResult`], also after a timeout.
 #[derive(Debug, Clone)]

@@ -6,13 +6,13 @@
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use hcube_broker::PartitionId;
-use hcube_broker::request::StoredBatch;
-use hcube_core::archive::ArchiveProblem;
 use hcube_core::codec::{Reader, Writer};
 use hcube_core::ids::ShardId;
 use hcube_core::record::{Batch, messages_count};
 use hcube_log::sorted::Row;
+use hcube_metadata::archive::ArchiveProblem;
+use hcube_protocol::PartitionId;
+use hcube_protocol::request::StoredBatch;
 
 use crate::manifest::IndexedExtent;
 use crate::salvage::salvage;
@@ -51,7 +51,7 @@ pub(crate) fn hole(row: &Row, first: u64, end: u64) -> Row {
     Row { base_offset, records, batch: Batch::hole(records).bytes().clone(), ..*row }
 }
 
-/// Cuts a hole at two offsets. Any other row may begin earlier, but must not end later.
+/// Trims a hole at two offsets. Any other row may begin earlier, but must not end later.
 pub(crate) fn within(row: Row, first: u64, end: u64) -> Option<Row> {
     if row.end_offset().min(end) <= row.base_offset.max(first) {
         None

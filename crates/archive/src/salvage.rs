@@ -36,7 +36,7 @@ fn row_at((key, _): &IndexedExtent, bytes: &Bytes, at: usize) -> Option<(Row, us
 pub(crate) fn salvage(entry @ (_, extent): &IndexedExtent, bytes: &Bytes) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     // The offset that a row at this position must have.
-    let mut expected = (!extent.is_cut).then_some((0, extent.first));
+    let mut expected = (!extent.is_trimmed).then_some((0, extent.first));
     let mut at = 0;
     while at < bytes.len() && !failpoints::is_enabled(Failpoint::ExtentNotSalvaged) {
         let Some((mut row, next_at)) = row_at(entry, bytes, at) else {
@@ -51,6 +51,7 @@ pub(crate) fn salvage(entry @ (_, extent): &IndexedExtent, bytes: &Bytes) -> Vec
         let known =
             expected.filter(|&(position, offset)| position == at && (at > 0 || offset == row.base_offset));
         at = next_at;
+        // No neighbour confirms the offset, which may be damaged.
         let Some(offset) = known.map(|(_, offset)| offset).or(is_confirmed.then_some(row.base_offset)) else {
             continue;
         };

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 
 use crate::checkpoint::{CHECKPOINTS, Checkpoint};
 use crate::operation::{StoreAnswer, StoreError, StoreOperation, StoreResult};

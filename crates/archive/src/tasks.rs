@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::{Either, LocalBoxFuture, select};
-use hcube_broker::archive::{ArchiveOutput, PeerResult};
-use hcube_broker::request::{Ask, FromAnswer};
-use hcube_broker::{Error, Now};
-use hcube_core::archive::{ArchiveLocation, ArchiveProblem};
-use hcube_core::meta::Meta;
 use hcube_core::rng::Rng;
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveLocation, ArchiveProblem};
+use hcube_protocol::archive::{ArchiveOutput, PeerResult};
+use hcube_protocol::request::{Ask, FromAnswer};
+use hcube_protocol::{Error, Now};
 
 use crate::config::Config;
 use crate::operation::{StoreOperation, StoreRequest, StoreResult};

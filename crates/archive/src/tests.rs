@@ -4,10 +4,10 @@ mod fixture;
 mod holes;
 
 use bytes::Bytes;
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveSummary};
 use hcube_core::ids::{ClusterId, NodeId};
-use hcube_core::meta::{Meta, MetaCommand};
 use hcube_log::disk::faulty::FaultyDisk;
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveSummary};
+use hcube_metadata::{Meta, MetaCommand};
 
 use self::fixture::{SLOT, TestArchive, founder, location};
 use crate::catalog::ShardCatalog;
@@ -259,7 +259,7 @@ fn an_abandoned_takeover_hides_nothing_and_owns_nothing() {
     }
     assert_eq!(archive.run(jobs::list(archive.config, location(), 10)).unwrap().points.len(), 3);
     let mut is_own = |cluster| {
-        let meta = hcube_core::meta::genesis(ClusterId(cluster), vec![founder()], 1, 1).unwrap();
+        let meta = hcube_metadata::genesis(ClusterId(cluster), vec![founder()], 1, 1).unwrap();
         let job = jobs::job(archive.config, &location(), 0, async move |bucket| {
             ChainHead::own(&bucket, &meta).await.map(drop)
         });

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use futures_util::future::{join, join_all};
-use hcube_broker::PartitionId;
-use hcube_broker::archive::CapturedState;
-use hcube_core::archive::ArchiveCause;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_metadata::archive::ArchiveCause;
+use hcube_protocol::PartitionId;
+use hcube_protocol::archive::CapturedState;
 
 use self::capture::ShardCapture;
 use self::slot::SlotUpload;
@@ -151,7 +151,7 @@ impl PeerUpload {
         maintenance_ms: &Cell<u64>,
     ) -> Result<UploadedShard> {
         let shard = capture.shard;
-        let (cut, state) = capture.take().await?;
+        let (tip, state) = capture.take().await?;
         let mut catalog = self.catalog(shard).await?;
         // A second copy may lack records that the old hypercube replaced after the restore point.
         let first_index =
@@ -182,7 +182,7 @@ impl PeerUpload {
                     known.remove(&shard);
                 }
                 found.keys().for_each(|object| _ = known.entry(shard).or_default().insert(*object));
-                (cut.index, found.into_values().next().or(gap), upload.pending_bytes())
+                (tip.index, found.into_values().next().or(gap), upload.pending_bytes())
             }
         };
         let (stored, state_bytes) = match catalog.stored.filter(|stored| stored.version == version) {
@@ -197,7 +197,7 @@ impl PeerUpload {
             }
         };
         let entry =
-            ShardEntry { term: cut.term, index: cut.index, bytes: catalog.bytes(), manifest: stored.part };
+            ShardEntry { term: tip.term, index: tip.index, bytes: catalog.bytes(), manifest: stored.part };
         self.memory.catalogs.borrow_mut().insert(shard, catalog);
         Ok(UploadedShard { entry, gap, pending_bytes, state_bytes })
     }

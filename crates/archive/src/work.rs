@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::archive::{RoundAnswer, RoundStep};
-use hcube_broker::request::ask;
-use hcube_core::archive::{ArchiveLocation, ArchiveProblem, ArchiveSettings};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_metadata::archive::{ArchiveLocation, ArchiveProblem, ArchiveSettings};
+use hcube_protocol::archive::{RoundAnswer, RoundStep};
+use hcube_protocol::request::ask;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::ShardEntry;

@@ -87,7 +87,7 @@ impl ObjectWriter {
             extents.push(RowExtent {
                 first,
                 end: first,
-                is_cut: false,
+                is_trimmed: false,
                 last_ms: 0,
                 greatest_ms: Some(i64::MIN),
                 part: self.push_part(&[]),

@@ -1,16 +1,16 @@
-//! Connects a peer with its [archiver](crate::archive), and serves the steps of its rounds.
+//! Connects a peer with its [archiver](hcube_protocol::archive), and serves the steps of its rounds.
 
 mod captures;
 
 use hcube_core::ids::ShardId;
+use hcube_protocol::Action;
+use hcube_protocol::archive::{ArchiveInput, ArchiveOutput, PeerResult, RoundAnswer, RoundStep};
+use hcube_protocol::request::{Answer, Request};
 
-use self::captures::{Captures, cuts};
-use crate::Action;
-use crate::archive::{ArchiveInput, ArchiveOutput, PeerResult, RoundAnswer, RoundStep};
+use self::captures::{Captures, tips};
 use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Request};
 
 #[derive(Debug, Default)]
 pub(crate) struct Archiving {
@@ -52,12 +52,12 @@ impl Archiving {
             other => unreachable!("not about the archive: {other:?}"),
         };
         let answer = match step {
-            RoundStep::Survey => RoundAnswer::Cuts(cuts(cx)),
+            RoundStep::Survey => RoundAnswer::Tips(tips(cx)),
             RoundStep::Barrier { round, limit_ms } => {
-                RoundAnswer::Cuts(self.captures.begin(cx, round, limit_ms))
+                RoundAnswer::Tips(self.captures.begin(cx, round, limit_ms))
             }
             RoundStep::Release { round } => RoundAnswer::Released {
-                has_held: self.captures.release(cx, round),
+                is_intact: self.captures.release(cx, round),
                 time_ms: cx.replicas.time_ms(cx.env, ShardId::META),
             },
             RoundStep::Confirm { round, shard } => return self.captures.confirm(cx, call, round, shard),

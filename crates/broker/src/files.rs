@@ -10,19 +10,19 @@ mod staging;
 
 use hcube_consensus::Envelope;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::damage::DiskPart;
+use hcube_protocol::request::DiskStatus;
+use hcube_protocol::{Action, Event};
 
 use self::compaction::{Compactions, decide_compactions, end_tombstone_waits};
 use self::flush::FlushQueue;
 use self::freeing::Freeing;
 use self::retention::LogStartSearches;
 use self::snapshots::Snapshots;
-use crate::command::SlotCommand;
-use crate::damage::DiskPart;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::DiskStatus;
-use crate::{Action, Event};
 
 #[derive(Debug, Default)]
 pub(crate) struct Files {
@@ -116,7 +116,7 @@ impl Files {
                 self.compactions.compaction_stepped(cx, &mut self.flushes, &self.snapshots, result)
             }
             Event::UnderusedSegment(file) => self.flushes.rewrite_file(cx, file),
-            Event::LogRenewed(pinning) => self.flushes.erasure.log_renewed(pinning, &cx.replicas.slots),
+            Event::LogRenewed(pinning) => self.flushes.erasure.log_renewed(pinning, cx.replicas.slots()),
             Event::Received { file, result } => self.snapshots.received(cx, &mut self.flushes, file, result),
             other => unreachable!("not about files: {other:?}"),
         }
@@ -127,7 +127,7 @@ impl Files {
     }
 
     pub fn disk_status(&self, cx: &Context<'_>) -> DiskStatus {
-        let partitions = cx.replicas.slots.values().flat_map(|replica| replica.slot.partitions());
+        let partitions = cx.replicas.slots().values().flat_map(|replica| replica.slot.partitions());
         let record_bytes = partitions.map(|(_, state)| state.remaining_bytes()).sum();
         DiskStatus { space: cx.env.disk_space, record_bytes, is_full: cx.env.disk_full || self.lacks_space() }
     }

@@ -1,18 +1,20 @@
-//! Connects the partitions of Kafka's groups that this peer leads with its [coordinator](crate::coordinator).
+//! Connects the partitions of Kafka's groups that this peer leads with its [coordinator](hcube_protocol::coordinator).
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hcube_core::ids::{ShardId, TopicId};
 use hcube_core::topic::{Name, slot_of};
+use hcube_protocol::Action;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::coordinator::{
+    BODY_BYTES_MAX, CoordinatorEpoch, CoordinatorInput, CoordinatorOutput, is_local,
+};
+use hcube_protocol::request::{Answer, Error, Request, StoredBatch, TopicRef};
 
-use crate::Action;
-use crate::command::{PartitionId, SlotCommand};
-use crate::coordinator::{BODY_BYTES_MAX, CoordinatorEpoch, CoordinatorInput, CoordinatorOutput, is_local};
 use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Error, Request, StoredBatch, TopicRef};
 
 /// Timeout of the coordinator's requests to other shards, in milliseconds.
 const REMOTE_TIMEOUT_MS: u64 = 10_000;
@@ -79,10 +81,12 @@ impl Hosted {
         for led in ended {
             self.resign(cx, led.epoch);
         }
+        // No Kafka client has used a group yet.
         let Some(topic) = topic else { return };
         for partition in 0..topic.partitions {
             let shard = slot_of(&topic.name, partition, cx.env.meta.slots).into();
             let is_new = !self.all.contains_key(&partition);
+            // Another peer leads the partition, or the coordinator has it already.
             let Some(term) = cx.replicas.ready_term(shard).filter(|_| is_new) else { continue };
             self.last_epoch += 1;
             let epoch = CoordinatorEpoch { partition, number: self.last_epoch };
@@ -131,6 +135,7 @@ impl Hosted {
     pub fn coordinator_output(&mut self, cx: &mut Context<'_>, output: CoordinatorOutput) {
         match output {
             CoordinatorOutput::Respond { call: id, body } => {
+                // The call has timed out or was cancelled, or its leadership has ended.
                 let Some(call) =
                     cx.calls.get(id).filter(|call| matches!(call.state, CallState::Coordinator(_)))
                 else {

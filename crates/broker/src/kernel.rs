@@ -11,7 +11,7 @@ pub(crate) mod fetched;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod freshness;
-pub(crate) mod holds;
+pub(crate) mod guards;
 mod marks;
 pub(crate) mod notice;
 mod placement;
@@ -30,6 +30,8 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::rng::Rng;
+use hcube_protocol::slot::DecisionTime;
+use hcube_protocol::{Action, Frame, Pulse};
 
 use self::calls::Calls;
 use self::clock::{SYNCHRONIZATION_MS, before_pause};
@@ -37,8 +39,6 @@ use self::context::Context;
 use self::environment::Environment;
 use self::notice::PeerNotice;
 use self::replicas::Replicas;
-use crate::slot::DecisionTime;
-use crate::{Action, Frame, Pulse};
 
 pub(crate) struct Kernel {
     pub env: Environment,
@@ -87,7 +87,7 @@ impl Kernel {
         self.replicas.update_freshness(&self.env);
         let mut is_review_due = self.env.ticks.is_multiple_of(self.env.config.retention_ticks);
         for replica in self.replicas.slots.values_mut() {
-            is_review_due |= replica.leadership.holds.tick(self.env.config.archive_hold_ticks);
+            is_review_due |= replica.leadership.guards.tick(self.env.config.archive_guard_ticks);
         }
         self.context().retry_parked(None);
         self.notices.push_back(PeerNotice::Tick);

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::{Change, MemberAddresses};
+use hcube_metadata::{Change, MemberAddresses};
 
 use self::reporter::Reporter;
 use self::steering::{best_successor, healthy_successor};
@@ -45,7 +45,7 @@ impl OwnMembership {
                 transfer_leaderships(cx);
             } else if cx
                 .replicas
-                .marks
+                .marks()
                 .started_tick
                 .is_some_and(|tick| cx.env.ticks == CAMPAIGN_TICKS.max(tick + 1))
             {
@@ -63,13 +63,13 @@ impl OwnMembership {
     fn hand_over(&mut self, cx: &mut Context<'_>) {
         self.handovers.retain(|_, tick| cx.env.ticks < *tick + HANDOVER_TICKS);
         for shard in
-            cx.replicas.shards.ids().filter(|shard| !self.handovers.contains_key(shard)).collect::<Vec<_>>()
+            cx.replicas.shards().ids().filter(|shard| !self.handovers.contains_key(shard)).collect::<Vec<_>>()
         {
             if cx.replicas.leads(shard)
-                && !cx.replicas.shards.is_transferring(shard)
+                && !cx.replicas.shards().is_transferring(shard)
                 && let Some(successor) = healthy_successor(cx, shard)
             {
-                cx.replicas.shards.transfer(shard, successor);
+                cx.replicas.transfer_leadership(shard, successor);
                 self.handovers.insert(shard, cx.env.ticks);
             }
         }
@@ -81,6 +81,7 @@ impl OwnMembership {
 
     /// Requests a change of the member list if it has other addresses for this peer. Runs on every tick.
     fn report_addresses(&mut self, cx: &mut Context<'_>) {
+        // The node has not set its addresses yet, or was removed.
         let (Some(own), Some(member)) = (&self.own_addresses, cx.env.meta.members.get(&cx.env.node)) else {
             return;
         };
@@ -93,37 +94,34 @@ impl OwnMembership {
 
     /// Requests new replicas on this node for those that were lost.
     fn report_lost_replicas(&mut self, cx: &mut Context<'_>) {
-        let mut lost_replicas = std::mem::take(&mut cx.replicas.lost);
-        // Keep a lost replica in the list until it is retired. Until then the placement may still use it, and it must
-        // not be created again.
-        lost_replicas.retain(|(shard, replica)| !cx.env.meta.is_retired(*shard, *replica));
-        for (shard, replica) in &lost_replicas {
+        cx.replicas.forget_retired(&cx.env.meta);
+        for (shard, replica) in &cx.replicas.lost().to_vec() {
             let placement = cx.env.meta.placement_of(*shard);
             if placement.is_some_and(|placement| placement.replicas().any(|other| other.id == *replica)) {
                 self.reporter.report(cx, *shard, Change::ReplaceReplica { shard: *shard, replica: *replica });
             }
         }
-        cx.replicas.lost = lost_replicas;
     }
 }
 
 pub(crate) fn transfer_leaderships(cx: &mut Context<'_>) {
-    let led: Vec<ShardId> = cx.replicas.shards.ids().filter(|shard| cx.replicas.leads(*shard)).collect();
+    let led: Vec<ShardId> = cx.replicas.shards().ids().filter(|shard| cx.replicas.leads(*shard)).collect();
     for shard in led {
-        if let Some(best) = best_successor(cx, shard).filter(|_| !cx.replicas.shards.is_transferring(shard)) {
-            cx.replicas.shards.transfer(shard, best);
+        if let Some(best) = best_successor(cx, shard).filter(|_| !cx.replicas.shards().is_transferring(shard))
+        {
+            cx.replicas.transfer_leadership(shard, best);
         }
     }
 }
 
 /// Starts elections for the preferred leaders after startup, so that leaders are balanced from the beginning.
 fn campaign_preferred(cx: &mut Context<'_>) {
-    let ids: Vec<_> = cx.replicas.shards.ids().collect();
+    let ids: Vec<_> = cx.replicas.shards().ids().collect();
     for shard in ids {
         let preferred = cx.env.meta.placement_of(shard).is_some_and(|p| p.leader == cx.env.node);
-        let no_leader = cx.replicas.shards.role(shard).is_some_and(|role| role.leader.is_none());
+        let no_leader = cx.replicas.shards().role(shard).is_some_and(|role| role.leader.is_none());
         if preferred && no_leader {
-            cx.replicas.shards.campaign(shard);
+            cx.replicas.campaign(shard);
         }
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use hcube_core::ids::{NodeId, TopicId};
 use hcube_core::record::messages_count;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::{LinkAges, MessageVolume, TopicVolumes};
 
-use crate::command::SlotCommand;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{LinkAges, MessageVolume, TopicVolumes};
 
 /// Limit of the topics with figures of their own.
 const TOPICS_MAX: usize = 500;
@@ -49,7 +49,7 @@ impl Monitor {
                 self.published.0.retain(|topic, _| topic.is_none_or(|id| env.meta.topic_by_id(id).is_some()));
             }
             PeerNotice::Applied { shard, command: SlotCommand::Publish { partition, batch, .. }, .. }
-                if cx.replicas.slots[shard].leadership.ready =>
+                if cx.replicas.slots()[shard].leadership.ready =>
             {
                 let volume =
                     MessageVolume { messages: messages_count(batch).into(), bytes: batch.len() as u64 };
@@ -87,7 +87,7 @@ impl Monitor {
 /// The topics with the largest partitions get the entries.
 fn stored(cx: &Context<'_>) -> Volumes {
     let mut partitions = Vec::new();
-    for (_, replica) in cx.replicas.slots.iter().filter(|(shard, _)| cx.replicas.is_ready_leader(**shard)) {
+    for (_, replica) in cx.replicas.slots().iter().filter(|(shard, _)| cx.replicas.is_ready_leader(**shard)) {
         for (partition, state) in replica.slot.partitions() {
             let messages = state.messages(&(state.log_start()..state.next_offset()));
             partitions.push((partition.0, MessageVolume { messages, bytes: state.remaining_bytes() }));

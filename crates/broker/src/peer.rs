@@ -9,16 +9,17 @@ pub(crate) mod status;
 use bytes::Bytes;
 use hcube_consensus::Ready;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::MemberAddresses;
 use hcube_log::{LogPosition, Recovery};
+use hcube_metadata::MemberAddresses;
+use hcube_protocol::{Action, Event, Frame, Now, ReadToken};
 
 use self::components::Components;
+use crate::Config;
 use crate::kernel::Kernel;
 use crate::kernel::calls::call::{Call, Origin};
 use crate::membership::transfer_leaderships;
 use crate::routing::forwarded_request;
 use crate::start::StartError;
-use crate::{Action, Config, Event, Frame, Now};
 
 /// One peer. A single loop passes it every [`Event`] and executes every [`Action`].
 pub struct Peer {
@@ -46,7 +47,7 @@ impl Peer {
         let kernel = Kernel::start(config, node, recovery, read, now, seed)?;
         let mut peer = Self { parts: Components::new(&kernel), kernel, was_active: true };
         // Replicas that were reset, or whose disk went back, are untrusted without a damaged frame.
-        let is_rewound = peer.kernel.replicas.marks.is_rewound();
+        let is_rewound = peer.kernel.replicas.marks().is_rewound();
         if recovery.damage.as_ref().is_some_and(|damage| !damage.positions.is_empty() || !is_rewound) {
             peer.parts.repair.log_was_damaged(now);
         }
@@ -88,10 +89,7 @@ impl Peer {
                 transfer_leaderships(&mut kernel.context());
             }
             Event::Written { number, positions } => {
-                kernel.env.vitals.disk.finished(now.mono_ms, number);
-                kernel.replicas.marks.written(number, &positions);
-                let messages = kernel.replicas.shards.persisted(number, positions);
-                kernel.send_raft(messages);
+                kernel.written(number, positions);
                 parts.files.flushes.written(&mut kernel.context(), number);
             }
             Event::Disk { full, .. } => {
@@ -104,7 +102,7 @@ impl Peer {
                     // If the entries are damaged, the follower needs a snapshot that includes them.
                     parts.files.flushes.request(vec![shard]);
                 }
-                kernel.replicas.shards.fetched(shard, token, entries);
+                kernel.entries_fetched(shard, token, entries);
             }
             Event::Repair(event) => parts.repair.disk_event(&mut kernel.context(), event),
             Event::Received { file, result } if parts.repair.records.writes(file) => {
@@ -115,11 +113,11 @@ impl Peer {
                 parts.files.disk_event(&mut kernel.context(), event);
             }
             Event::ReadDone { token, result } => {
-                if let Some(result) = parts.files.retention.search_read(&mut kernel.context(), token, result)
-                    && let Some(result) =
-                        parts.archiving.captures.read_done(&mut kernel.context(), token, result)
-                {
-                    parts.reads.read_done(&mut kernel.context(), token, result);
+                let cx = &mut kernel.context();
+                match token {
+                    ReadToken::Call(id) => parts.reads.read_done(cx, id, result),
+                    ReadToken::Retention(id) => parts.files.retention.search_read(cx, id, result),
+                    ReadToken::Capture(id) => parts.archiving.captures.read_done(cx, id, result),
                 }
             }
             Event::Flushed { .. }
@@ -228,7 +226,7 @@ impl Peer {
             if self.parts.archiving.captures.pauses_raft(&mut self.kernel.context(), must_run) {
                 return;
             }
-            let ready = self.kernel.replicas.shards.ready();
+            let ready = self.kernel.ready();
             if ready.is_empty() {
                 return self.parts.files.snapshots.end_installations(&mut self.kernel.context());
             }
@@ -241,8 +239,7 @@ impl Peer {
         self.kernel.send_raft(ready.messages);
         let write = ready.write.as_ref().map(|write| write.number);
         if let Some(write) = &ready.write {
-            self.kernel.env.vitals.disk.started(self.kernel.env.now.mono_ms, write.number, write.sync);
-            self.kernel.replicas.marks.write_started(write.number);
+            self.kernel.write_started(write);
         }
         self.kernel.actions.extend(ready.write.map(Action::Write));
         ready.restored.into_iter().for_each(|restored| self.kernel.restored(restored));

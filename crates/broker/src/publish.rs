@@ -9,30 +9,19 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::frame::PublishOrder;
+use hcube_protocol::request::{Answer, Error, TopicRef};
+use hcube_protocol::slot::BatchMetadata;
 
 use self::attempts::AcceptedAttempts;
 use self::closing::close_deleted;
 use self::slot_time::{TimeReview, correction_due};
-use crate::command::SlotCommand;
-use crate::frame::PublishOrder;
 use crate::kernel::calls::call::{Blocked, Call};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::proposals::PublishDecision;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Answer, Error, TopicRef};
-use crate::slot::{BatchMetadata, SequenceError};
-
-impl From<SequenceError> for Error {
-    fn from(error: SequenceError) -> Self {
-        match error {
-            SequenceError::Gap { expected } => Self::SequenceGap { expected },
-            SequenceError::TooOld => Self::SequenceTooOld,
-            SequenceError::Fenced { epoch } => Self::Fenced { epoch },
-            SequenceError::UnknownProducer => Self::UnknownProducer,
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct Publishes {
@@ -112,7 +101,7 @@ fn publish_step(
     }
     // The time is unknown until enough voters have sent their clocks.
     let time_ms = cx.replicas.time_ms(cx.env, shard).ok_or(Blocked::Park)?;
-    let replica = &cx.replicas.slots[&shard];
+    let replica = &cx.replicas.slots()[&shard];
     if replica.leadership.proposals.changes_time() {
         return Err(Blocked::Park);
     }
@@ -189,13 +178,12 @@ mod tests {
     use std::sync::Arc;
 
     use hcube_core::ids::{NodeId, TopicId};
+    use hcube_protocol::command::TimeChange;
+    use hcube_protocol::{Event, RequestId};
 
     use super::*;
-    use crate::command::TimeChange;
     use crate::peer::Peer;
-    use crate::peer::tests::leader_step;
-    use crate::peer::tests::{TestCluster, batch, call, publish};
-    use crate::{Event, RequestId};
+    use crate::peer::tests::{TestCluster, batch, call, leader_step, publish};
 
     type Step = Result<LeaderStep, Blocked>;
 
@@ -256,7 +244,7 @@ mod tests {
         cluster.request(NodeId(1), publish(&topic, batch(5, 0, 3)));
         let (shard, leader) = cluster.slot_of(&topic);
         let peer = cluster.peers.get_mut(&leader).unwrap();
-        let last = peer.kernel.replicas.shards.indexes(shard).unwrap().last;
+        let last = peer.kernel.replicas.shards().indexes(shard).unwrap().last;
         let request = publish(&topic, batch(5, 3, 2));
         peer.handle_event(
             cluster.now,

@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ConsumerGroupId, ShardId};
+use hcube_protocol::command::{DeliveryOutcome, GroupChange, GroupRules, PartitionId, SlotCommand};
+use hcube_protocol::request::{Answer, Consume, Error, LeasedRun, Request};
+use hcube_protocol::slot::progress::GroupProgress;
 
 use self::entry::{EntryPlan, plan_entry};
 use self::timers::Timers;
-use crate::command::{DeliveryOutcome, GroupChange, GroupRules, PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Answer, Consume, Error, LeasedRun, Request};
-use crate::slot::progress::GroupProgress;
 
 /// A consumer group in a partition, with the shard of the partition's slot.
 pub(crate) type GroupKey = (ShardId, PartitionId, ConsumerGroupId);
@@ -41,7 +41,7 @@ pub(crate) struct GroupQueue {
 struct EntryInFlight {
     index: u64,
     term: u64,
-    /// The requests whose changes are in the entry, with [`crate::request::Take::holder`].
+    /// The requests whose changes are in the entry, with [`hcube_protocol::request::Take::holder`].
     calls: Vec<(CallId, Option<u64>)>,
 }
 
@@ -118,6 +118,7 @@ impl Queues {
         entry: (u64, u64),
         changes: &[GroupChange],
     ) {
+        // No consumer has used the group at this leader.
         let Some(mut queue) = self.all.remove(&key) else { return };
         let is_own = |in_flight: &mut EntryInFlight| (in_flight.index, in_flight.term) == entry;
         let Some(in_flight) = queue.in_flight.take_if(is_own) else {
@@ -167,7 +168,7 @@ impl Queues {
 
     /// Starts the timers of all groups in a slot that this peer has begun to lead.
     fn start_group_timers(&mut self, cx: &mut Context<'_>, shard: ShardId) {
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let mut started = Vec::new();
         let time_ms = cx.replicas.time_ms(cx.env, shard).unwrap_or(cx.env.now.wall_ms);
         for (partition, state) in replica.slot.partitions() {
@@ -193,6 +194,7 @@ impl Queues {
             let (_, partition, consumer_group) = *key;
             let progress =
                 cx.replicas.partition(shard, partition).and_then(|state| state.group(consumer_group));
+            // The group has not started in the partition, or one of both was deleted.
             let Some(progress) = progress else { continue };
             queue.changes.extend(queue.timers.expire(progress, cx.env.now.mono_ms));
             if !queue.changes.is_empty() || !queue.waiting.is_empty() {
@@ -209,7 +211,7 @@ impl Queues {
         let is_deleted = |(shard, partition, group): &GroupKey| {
             let is_open = cx
                 .replicas
-                .slots
+                .slots()
                 .get(shard)
                 .is_some_and(|replica| replica.slot.partition(*partition).is_some());
             cx.env.group_settings(partition.0, *group).is_none()
@@ -218,7 +220,7 @@ impl Queues {
         let keys = keys.filter(is_deleted).collect();
         self.drop_group_queues(cx, keys);
         let mut deleted = Vec::new();
-        for (partition, state) in cx.replicas.slots[&shard].slot.partitions() {
+        for (partition, state) in cx.replicas.slots()[&shard].slot.partitions() {
             let gone = state.groups().filter(|(id, _)| cx.env.meta.is_group_deleted(partition.0, *id));
             deleted.extend(gone.map(|(id, _)| (partition, id)));
         }
@@ -256,7 +258,7 @@ pub(crate) fn consume_step(
     }
     cx.env.check_group(topic.id, *consumer_group)?;
     // Without the partition, changes are refused without an entry. A later leader may have it.
-    let replica = &cx.replicas.slots[&shard];
+    let replica = &cx.replicas.slots()[&shard];
     let is_open = replica.leadership.proposals.is_open(&replica.slot, (topic.id, *partition));
     Ok((!is_open && !request.changes.is_empty() && !is_confirmed).then_some(LeaderStep::Confirm))
 }
@@ -274,6 +276,7 @@ fn propose_changes(cx: &mut Context<'_>, key: GroupKey, queue: &mut GroupQueue) 
     for id in refused {
         cx.finish(id, Err(Error::StateFull));
     }
+    // No request has a change to store.
     let Some(command) = command else { return };
     match cx.replicas.propose_command(key.0, &command, None) {
         Ok(proposed) => {
@@ -325,7 +328,7 @@ fn consumer_answer(
     timers: &Timers,
 ) -> Result<Answer, Error> {
     let (shard, partition_id, consumer_group) = key;
-    let slot = cx.replicas.slots.get(&shard).map(|replica| &replica.slot);
+    let slot = cx.replicas.slots().get(&shard).map(|replica| &replica.slot);
     let partition = slot.and_then(|slot| slot.partition(partition_id));
     let Some((partition, settings)) = partition.zip(cx.env.group_settings(partition_id.0, consumer_group))
     else {
@@ -367,7 +370,7 @@ pub(crate) fn progress_of<'c>(
     cx: &'c Context<'_>,
     (shard, partition, consumer_group): GroupKey,
 ) -> Option<&'c GroupProgress> {
-    cx.replicas.slots.get(&shard)?.slot.partition(partition)?.group(consumer_group)
+    cx.replicas.slots().get(&shard)?.slot.partition(partition)?.group(consumer_group)
 }
 
 fn leased_run(progress: &GroupProgress, holder: u64) -> Option<LeasedRun> {

@@ -10,16 +10,16 @@ pub(crate) mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::request::{Answer, Pull, Request, StartPosition, StoredBatch};
+use hcube_protocol::{Action, ReadError, ReadToken};
 
 use self::copies::{fetch_error, fetched};
 use self::rules::{PullStep, is_beyond_replica, needs_leader, pull_step, pulled, read_result_step};
 use self::watch::Watches;
-use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Pull, Request, StartPosition, StoredBatch};
-use crate::{Action, ReadError, ReadToken};
 
 /// How often a read is planned again because its records were moved.
 const READ_TRIES: u32 = 5;
@@ -87,12 +87,12 @@ impl Reads {
         match step {
             Ok(PullStep::Answer(answer)) => cx.finish(id, Ok(answer)),
             Ok(PullStep::Read(plan)) => {
-                cx.calls[id].is_cut_by_damage =
-                    cx.replicas.slots[&shard].unreadable.next(plan.partition, plan.from).is_some();
+                cx.calls[id].ends_at_damage =
+                    cx.replicas.slots()[&shard].unreadable.next(plan.partition, plan.from).is_some();
                 cx.calls.set_state(id, CallState::Disk);
                 // The wait time of the poll no longer applies: there are records to read.
                 cx.calls.wake_at(id, u64::MAX);
-                cx.actions.push(Action::Read { token: ReadToken(id), plan });
+                cx.actions.push(Action::Read { token: ReadToken::Call(id), plan });
             }
             Ok(PullStep::Poll { from }) => self.poll(cx, id, from),
             Ok(PullStep::Confirm) => {
@@ -108,10 +108,10 @@ impl Reads {
     pub fn read_done(
         &mut self,
         cx: &mut Context<'_>,
-        token: ReadToken,
+        id: CallId,
         result: Result<Vec<StoredBatch>, ReadError>,
     ) {
-        let id = token.0;
+        // The call has timed out or was cancelled during the read.
         let Some(call) = cx.calls.get_mut(id).filter(|call| call.state == CallState::Disk) else { return };
         let shard = call.request.shard(&cx.env.meta);
         let is_gone = matches!((&call.request, &result), (Request::Pull(_), Err(ReadError::Gone)));

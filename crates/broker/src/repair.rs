@@ -9,7 +9,7 @@ mod checks;
 mod comparisons;
 mod copies;
 mod fit;
-mod floor;
+mod least_log;
 mod logs;
 mod losses;
 mod majority;
@@ -18,10 +18,15 @@ mod records;
 mod scrub;
 mod spare;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod witness;
 
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
+use hcube_protocol::Now;
+use hcube_protocol::damage::{DamageReport, DiskPart, LostRecords, RecoveryReport, RepairEvent, RepairOrder};
+use hcube_protocol::request::{Answer, Request};
 
 use self::checks::PartChecks;
 use self::comparisons::Comparisons;
@@ -30,14 +35,11 @@ use self::metadata_copy::MetadataCopy;
 use self::records::{RecordRepairs, skip_lost};
 use self::scrub::Scrubber;
 use self::witness::WitnessReads;
-use crate::Now;
-use crate::damage::{DamageReport, DiskPart, LostRecords, RecoveryReport, RepairEvent, RepairOrder};
 use crate::kernel::calls::call::{CallId, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::Replicas;
-use crate::request::{Answer, Request};
 
 const REPORTED_LOSSES_MAX: usize = 16;
 
@@ -172,7 +174,7 @@ impl Repair {
     }
 
     pub fn report(&self, env: &Environment, replicas: &Replicas) -> DamageReport {
-        let runs = || replicas.slots.values().flat_map(|replica| replica.unreadable.iter());
+        let runs = || replicas.slots().values().flat_map(|replica| replica.unreadable.iter());
         let is_lost = |part: DiskPart| {
             let mut runs = runs().filter(|run| run.part == part).peekable();
             runs.peek().is_some() && runs.all(|run| run.is_lost)
@@ -186,11 +188,11 @@ impl Repair {
         let repaired = self.checks.repaired + self.copy.repaired;
         let disputed: Vec<_> = self.comparisons.previews(env, replicas).collect();
         let stuck_replicas = (self.logs.stuck(env).count() + disputed.len()) as u64;
-        let suspected = replicas.disputes.values().filter(|dispute| !dispute.is_won).count();
+        let suspected = replicas.disputes().values().filter(|dispute| !dispute.is_won).count();
         let recovery = RecoveryReport {
-            old_disks: replicas.marks.old_disks,
+            old_disks: replicas.marks().old_disks,
             differing_replicas: (suspected + losses::unrecorded_resets(replicas)) as u64,
-            impossible_entries: replicas.impossible_entries,
+            impossible_entries: replicas.impossible_entries(),
             previews: self.logs.previews(env).chain(disputed).collect(),
         };
         let mut scrub = self.scrub.report(env, replicas);

@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-use hcube_core::meta::Changed;
+use hcube_metadata::Changed;
+use hcube_protocol::frame::{ForwardedRequest, ForwardedResponse, FrameFormat};
+use hcube_protocol::request::{Answer, Error, Request, ServedBy, StartPosition};
+use hcube_protocol::{Action, Frame};
 
 use self::attempts::limit_attempt;
 use self::coalesce::Coalescer;
 use self::zones::TreeRoutes;
-use crate::frame::{ForwardedRequest, ForwardedResponse, FrameFormat};
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin, PollKey, PollParams};
 use crate::kernel::calls::pipelines::TurnTarget;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Error, Request, ServedBy, StartPosition};
-use crate::{Action, Frame};
 
 /// Time reserved for the response to travel back, in milliseconds.
 const RESPONSE_MS: u64 = 250;
@@ -68,7 +68,7 @@ impl Router {
     pub fn dispatch(&mut self, cx: &mut Context<'_>, id: CallId, shard: ShardId) -> bool {
         let (leader, local_term) = match self.destination(cx, shard, &cx.calls[id]) {
             Ok(Destination::Local) => {
-                (cx.env.node, Some(cx.replicas.shards.role(shard).map_or(0, |role| role.term)))
+                (cx.env.node, Some(cx.replicas.shards().role(shard).map_or(0, |role| role.term)))
             }
             Ok(Destination::Remote(node)) => (node, None),
             Err(blocked) => {
@@ -130,7 +130,7 @@ impl Router {
     /// The last known leader. Without one, a voter: another one for each attempt.
     fn likely_leader(&self, cx: &Context<'_>, shard: ShardId, tries: u32) -> Option<NodeId> {
         let is_other = |node: &NodeId| *node != cx.env.node;
-        if let Some(leader) = cx.replicas.shards.role(shard).and_then(|role| role.leader) {
+        if let Some(leader) = cx.replicas.shards().role(shard).and_then(|role| role.leader) {
             return Some(leader).filter(is_other);
         }
         let placement = cx.env.meta.placement_of(shard)?;
@@ -211,6 +211,7 @@ impl Router {
     /// Handles the response to a forwarded call.
     pub fn forwarded_response(&mut self, cx: &mut Context<'_>, from: NodeId, response: ForwardedResponse) {
         let ForwardedResponse { id, result, path, .. } = response;
+        // The call has ended, or a later attempt went to another node.
         let Some(call) = cx.calls.get_mut(id).filter(|call| call.state == CallState::Forwarded(from)) else {
             return;
         };
@@ -404,11 +405,11 @@ pub(crate) fn forwarded_request(cx: &mut Context<'_>, from: NodeId, forwarded: F
 #[cfg(test)]
 mod tests {
     use hcube_core::ids::TopicId;
+    use hcube_protocol::request::{Pull, StartPosition, TopicRef};
 
     use super::*;
     use crate::peer::Peer;
     use crate::peer::tests::{TestCluster, batch, call, publish, pull};
-    use crate::request::{Pull, StartPosition, TopicRef};
 
     fn destination_at(peer: &mut Peer, shard: ShardId, call: &Call) -> Result<Destination, Blocked> {
         peer.parts.router.destination(&peer.kernel.context(), shard, call)
@@ -420,7 +421,8 @@ mod tests {
         let topic = cluster.create_topic("orders");
         let (shard, leader) = cluster.slot_of(&topic);
         let follower = cluster.follower(shard);
-        let outside = cluster.peers.iter().find(|(_, peer)| !peer.kernel.replicas.slots.contains_key(&shard));
+        let outside =
+            cluster.peers.iter().find(|(_, peer)| !peer.kernel.replicas.slots().contains_key(&shard));
         let outside = *outside.expect("three of four peers have a replica").0;
         let publish = publish(&topic, batch(1, 0, 1));
         let pull = pull(&topic, StartPosition::Earliest, 0);
@@ -447,7 +449,7 @@ mod tests {
         let topic = cluster.create_topic("orders");
         let (shard, _) = cluster.slot_of(&topic);
         let outside =
-            cluster.peers.iter().filter(|(_, peer)| !peer.kernel.replicas.slots.contains_key(&shard));
+            cluster.peers.iter().filter(|(_, peer)| !peer.kernel.replicas.slots().contains_key(&shard));
         let outside: Vec<NodeId> = outside.map(|(node, _)| *node).collect();
         for (sequence, hints) in (0..).zip([[1, 2, 1], [1, 1, 1]]) {
             for (node, hint) in outside.iter().zip(hints) {
@@ -476,8 +478,11 @@ mod tests {
         let mut cluster = TestCluster::new(4);
         let topic = cluster.create_topic("orders");
         let (shard, leader) = cluster.slot_of(&topic);
-        let outside =
-            cluster.peers.values_mut().find(|peer| !peer.kernel.replicas.slots.contains_key(&shard)).unwrap();
+        let outside = cluster
+            .peers
+            .values_mut()
+            .find(|peer| !peer.kernel.replicas.slots().contains_key(&shard))
+            .unwrap();
         outside.parts.router.leader_hints.clear();
         let mut call = call(publish(&topic, batch(1, 0, 1)));
         let mut tried = std::collections::BTreeSet::new();
@@ -497,8 +502,11 @@ mod tests {
         let mut cluster = TestCluster::new(4);
         let topic = cluster.create_topic("orders");
         let (shard, leader) = cluster.slot_of(&topic);
-        let outside =
-            cluster.peers.values_mut().find(|peer| !peer.kernel.replicas.slots.contains_key(&shard)).unwrap();
+        let outside = cluster
+            .peers
+            .values_mut()
+            .find(|peer| !peer.kernel.replicas.slots().contains_key(&shard))
+            .unwrap();
         outside.parts.router.leader_hints.insert(shard, outside.kernel.env.node);
         let call = call(publish(&topic, batch(1, 0, 1)));
         assert_eq!(destination_at(outside, shard, &call), Ok(Destination::Remote(leader)));

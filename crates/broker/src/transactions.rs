@@ -5,12 +5,12 @@ pub(crate) mod coordination;
 pub(crate) mod participation;
 
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::Error;
+use hcube_protocol::transaction::{TransactionError, TransactionalId};
 
-use crate::command::SlotCommand;
 use crate::kernel::calls::call::Blocked;
 use crate::kernel::context::Context;
-use crate::request::Error;
-use crate::transaction::{TransactionError, TransactionalId};
 
 /// Timeout of a request between a coordinator and a participant, in milliseconds. It is repeated if it is still needed.
 pub(crate) const CALL_TIMEOUT_MS: u64 = 10_000;
@@ -22,7 +22,7 @@ pub(crate) fn check_share(
     id: &TransactionalId,
     command: &SlotCommand,
 ) -> Result<(), Blocked> {
-    let replica = &cx.replicas.slots[&shard];
+    let replica = &cx.replicas.slots()[&shard];
     let (added, _) = replica.slot.state_bytes_delta(command);
     let fits = |bytes| replica.slot.is_within_share(id, bytes, cx.env.config.slot_state_bytes_max);
     if added == 0 || fits(added + replica.leadership.proposals.added_bytes()) {

@@ -1,7 +1,7 @@
 //! Names of peers in commands.
 
-use hcube_core::cube::Cube;
 use hcube_core::ids::Vertex;
+use hcube_metadata::cube::Cube;
 
 use crate::exit::ExitError;
 

@@ -134,6 +134,7 @@ impl<'c> Balance<'_, 'c> {
         for id in ids {
             for partition in self.assigned.get(id).cloned().unwrap_or_default() {
                 let load = self.assigned.get(id).map_or(0, PartitionSet::len);
+                // No subscriber of the topic has two partitions less.
                 let Some(other) = self.least_loaded(partition.0, load.saturating_sub(1)) else { continue };
                 self.change(id, |partitions| partitions.remove(&partition));
                 self.change(other, |partitions| partitions.insert(partition));

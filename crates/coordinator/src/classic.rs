@@ -14,8 +14,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use hcube_core::meta::Meta;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::Meta;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

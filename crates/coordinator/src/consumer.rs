@@ -280,7 +280,7 @@ impl ModernGroup {
             return;
         }
         let free = self.free_for(id);
-        let Some(member) = self.members.get_mut(id) else { return };
+        let member = self.members.get_mut(id).expect("it has revoked its partitions");
         member.assigned.extend(free.into_iter().map(|partition| (partition, self.epoch)));
         if member.state.epoch != self.epoch {
             member.state.previous_epoch = std::mem::replace(&mut member.state.epoch, self.epoch);

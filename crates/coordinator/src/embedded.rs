@@ -6,7 +6,7 @@
 //! ```
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 
 use crate::assignor::{PartitionSet, by_topic};
 

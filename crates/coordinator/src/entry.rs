@@ -8,13 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::held::ChangedOffsets;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::Meta;
 use hcube_core::record::Record;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::Meta;
+use hcube_protocol::held::ChangedOffsets;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::{ClassicMember, StoredGeneration};

@@ -1,6 +1,6 @@
 //! The coordinator of Kafka's consumer groups, without sockets, files or clocks. Requests, ticks and committed batches go in.
 //! Responses and appends come out. The node process and the simulator drive the same code, beside their
-//! [`Peer`](hcube_broker::Peer).
+//! `Peer`.
 //!
 //! A group belongs to one partition of the topic [`KAFKA_GROUPS`](hcube_core::topic::KAFKA_GROUPS), whose leader coordinates it.
 //! Members change in memory first, and learn of a change when its entry is committed. The next leader therefore continues with the
@@ -23,8 +23,8 @@ pub mod topics;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hcube_broker::coordinator::{CoordinatorInput, CoordinatorOutput};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_protocol::coordinator::{CoordinatorInput, CoordinatorOutput};
 
 use error::{CoordinatorWarning, GroupError};
 use group::Headroom;

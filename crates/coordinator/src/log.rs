@@ -5,14 +5,14 @@
 
 use std::collections::VecDeque;
 
-use hcube_broker::command::PreviousRegistration;
-use hcube_broker::coordinator::{CoordinatorEpoch, CoordinatorOutput};
-use hcube_broker::request::{Pull, StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
 use hcube_core::ids::ProducerId;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::KAFKA_GROUPS;
+use hcube_protocol::command::PreviousRegistration;
+use hcube_protocol::coordinator::{CoordinatorEpoch, CoordinatorOutput};
+use hcube_protocol::request::{Pull, StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Answer, Error, Request};
 
 use crate::entry::GroupEntry;
 use crate::error::CoordinatorWarning;

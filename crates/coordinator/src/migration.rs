@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::meta::Meta;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::Meta;
 
 use crate::assignor::PartitionSet;
 use crate::classic::{CONSUMERS, ClassicGroup, ClassicMember, Joined, OpaqueBytes, StoredGeneration, Synced};

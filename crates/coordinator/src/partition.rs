@@ -5,12 +5,12 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::mem::take;
 use std::time::Duration;
 
-use hcube_broker::coordinator::{CoordinatorEpoch, CoordinatorOutput};
-use hcube_broker::request::StoredBatch;
-use hcube_broker::{Answer, Error};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::meta::Meta;
 use hcube_core::record::Record;
+use hcube_metadata::Meta;
+use hcube_protocol::coordinator::{CoordinatorEpoch, CoordinatorOutput};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{Answer, Error};
 
 use crate::entry::GroupEntry;
 use crate::error::{CoordinatorWarning, GroupError};
@@ -253,6 +253,7 @@ impl PartitionGroups {
 
     /// Forgets a group that has nothing to keep, and lists one with members.
     fn update_index(&mut self, id: &GroupId) {
+        // A request for an unknown group has not created it.
         let Some(group) = self.groups.get(id) else { return };
         if group.members_count() == 0 {
             self.active.remove(id);
@@ -404,6 +405,7 @@ impl PartitionGroups {
         self.next_expiry = turn.now + EXPIRY_INTERVAL;
         for (id, group) in &mut self.groups {
             let is_deleted = |topic, version| turn.meta.is_topic_deleted(topic, version);
+            // The group has nothing to delete.
             let Some(mut entry) = group.stored.cleaning(group.members_count() > 0, now_ms, is_deleted) else {
                 continue;
             };

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hcube_broker::coordinator::CoordinatorOutput;
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Answer, Request};
 use hcube_core::ids::TopicId;
+use hcube_protocol::coordinator::CoordinatorOutput;
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Answer, Request};
 use serde::{Deserialize, Serialize};
 
 use crate::assignor::PartitionSet;

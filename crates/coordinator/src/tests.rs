@@ -7,13 +7,14 @@ mod storage;
 use std::collections::VecDeque;
 
 use bytes::{BufMut as _, Bytes};
-use hcube_broker::coordinator::CoordinatorEpoch;
-use hcube_broker::request::{StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::{ClusterId, Incarnation, TopicId, Vertex};
-use hcube_core::meta::{Founder, MetaCommand, Topic, genesis};
+use hcube_core::meta::Founder;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, kafka_groups_topic};
+use hcube_metadata::{MetaCommand, Topic, genesis};
+use hcube_protocol::coordinator::CoordinatorEpoch;
+use hcube_protocol::request::{StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Answer, Error, Request};
 
 use super::*;
 use crate::assignor::PartitionSet;

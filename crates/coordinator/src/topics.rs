@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_core::access::{AccessAction, Principal, Resource};
+use hcube_core::access::Principal;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::KAFKA_GROUPS;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{Meta, Topic};
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 use serde::{Deserialize, Serialize};

@@ -1,24 +1,19 @@
 //! Who may do what: the replicated access rules, and the function that decides.
 //!
 //! A namespace owns the topics that it creates. Everything else is denied unless a grant allows it.
-//!
-//! [`Meta::authorize`](crate::meta::Meta::authorize) decides for all kinds of clients. [`Access`] and its types are
-//! part of the client's API and cannot grow, so newer rules are in [`Accounts`].
+//! The crate `hcube-metadata` adds users and ACLs to these rules.
 
-mod accounts;
 mod acl;
-mod action;
 mod authorize;
 mod change;
-mod client_quota;
 mod codec;
-mod decision;
 mod grant;
 mod identity;
 mod principal;
 mod quota;
 mod rights;
 mod scope;
+mod scram;
 #[cfg(test)]
 mod tests;
 
@@ -26,23 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::topic::Name;
 
-pub use accounts::{
-    AccountChange, Accounts, PasswordChange, ScramCredential, ScramMechanism, ScramUser, TokenSecret,
+pub use acl::{
+    ALL_NAMES, ALL_USERS, Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME,
 };
-pub use acl::{Acl, AclOperation, AclPattern, AclPermission, AclResource, AclSet, CLUSTER_NAME};
-pub use action::{AccessAction, NameOwner, Resource, Right};
 pub use authorize::{Allowed, Denied, Rule, TargetTopic};
 pub use change::{AccessChange, AccessTooLarge};
-pub use client_quota::{ClientQuotaChange, ClientQuotaKey, ClientQuotas};
-pub(crate) use codec::read_owner;
-pub(crate) use decision::Authorizer;
-pub use decision::{AccessRefusal, Permit, PermitReason};
+pub use codec::{read_owner, read_text, write_text};
 pub use grant::{AdmittedNamespaces, Grant, GrantName, PatternError, StaticToken, TopicPattern, Verb};
 pub use identity::{Grantee, Identity, InvalidIdentity, check_namespace};
 pub use principal::{InvalidUser, Principal, UserName};
-pub use quota::{OwnedTopics, Quota, QuotaChange, QuotaReached, Quotas};
-pub use rights::{RightsChange, TopicRights, rights_for, split_rights};
+pub use quota::{ClientQuotaKey, OwnedTopics, Quota, QuotaChange, QuotaReached, Quotas};
+pub use rights::{Right, RightsChange, TopicRights, rights_for, split_rights};
 pub use scope::{ScopedNames, join_scope, owner_of_scope, scope_of_owner, split_scope};
+pub use scram::{ScramCredential, ScramMechanism};
 
 /// Clients outside of the hypercube's namespace register names with a scope, which is their namespace or identity:
 /// `shop..billing`.

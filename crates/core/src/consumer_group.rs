@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{DecodeError, Reader, Writer};
-use crate::ids::{ConsumerGroupId, TopicId};
+use crate::ids::ConsumerGroupId;
 use crate::topic::{Name, read_name};
 
 /// Limits of [`GroupSettings::lease_ms`].
@@ -60,40 +60,6 @@ impl Default for GroupSettings {
     }
 }
 
-/// Changes some settings of a group. `None` keeps a setting, so concurrent edits of different settings all take effect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupEdit {
-    /// Name of the topic.
-    pub topic: Name,
-    /// Changes the topic only if it has this id.
-    pub id: TopicId,
-    /// Name of the group.
-    pub name: Name,
-    /// Whether to create a missing group, with defaults for the other settings.
-    pub may_create: bool,
-    /// See [`GroupSettings::order`].
-    pub order: Option<GroupOrder>,
-    /// See [`GroupSettings::lease_ms`].
-    pub lease_ms: Option<u32>,
-    /// See [`GroupSettings::attempts`].
-    pub attempts: Option<u16>,
-    /// See [`GroupSettings::backoff_ms`].
-    pub backoff_ms: Option<Vec<u32>>,
-}
-
-impl GroupEdit {
-    /// Returns the settings after the edit.
-    #[must_use]
-    pub fn apply(&self, before: GroupSettings) -> GroupSettings {
-        GroupSettings {
-            order: self.order.unwrap_or(before.order),
-            lease_ms: self.lease_ms.unwrap_or(before.lease_ms),
-            attempts: self.attempts.unwrap_or(before.attempts),
-            backoff_ms: self.backoff_ms.clone().unwrap_or(before.backoff_ms),
-        }
-    }
-}
-
 /// Error returned if [`GroupSettings`] are not valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupSettingsError {
@@ -134,14 +100,16 @@ impl GroupSettings {
         if failures == 0 { 0 } else { delay.copied().unwrap_or_default().into() }
     }
 
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn write(&self, out: &mut Vec<u8>) {
         out.flag(self.order == GroupOrder::Partition);
         out.u32(self.lease_ms);
         out.u16(self.attempts);
         out.list(self.backoff_ms.iter(), |out, delay| out.u32(*delay));
     }
 
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let is_ordered = reader.flag("order of a group")?;
         let settings = Self {
             order: if is_ordered { GroupOrder::Partition } else { GroupOrder::None },
@@ -156,17 +124,20 @@ impl GroupSettings {
 
 impl ConsumerGroup {
     /// Upper bound for the size of the group in the encoded metadata.
-    pub(crate) fn encoded_bytes_max(&self) -> usize {
+    #[doc(hidden)]
+    pub fn encoded_bytes_max(&self) -> usize {
         24 + self.name.as_str().len() + 4 * self.settings.backoff_ms.len()
     }
 
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn write(&self, out: &mut Vec<u8>) {
         out.u64(self.id.0);
         out.text(self.name.as_str());
         self.settings.write(out);
     }
 
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
             id: ConsumerGroupId(reader.u64("group id")?),
             name: read_name(reader)?,

@@ -52,7 +52,7 @@ pub enum Failpoint {
     /// The number of records in the batch of a Kafka producer is the offset of its last one.
     KafkaCount,
     /// If records of such a batch are deleted, its last ones are cut off instead of its first ones.
-    KafkaBatchCut,
+    KafkaBatchTrimmed,
     /// A replica that starts from a snapshot of the metadata loses the annotations of topics.
     NoAnnotationsFromSnapshots,
     /// A publish is dispatched while an earlier one of its connection is parked or redirected.
@@ -96,7 +96,7 @@ pub enum Failpoint {
     /// A new leader that is behind with its compaction lets the wait of tombstones go on.
     TombstoneWaitNotRestarted,
     /// A stored hole is read beyond the end of its chunk.
-    HoleNotCut,
+    HoleNotTrimmed,
     /// A replica with a damaged log votes for any candidate, and campaigns with what it has left.
     UntrustedReplicaVotes,
     /// A repair leaves out the first batch that it fetches.
@@ -126,7 +126,7 @@ pub enum Failpoint {
     /// A late outcome ends the next transaction of its ID.
     EndIgnoresSerial,
     /// A batch can begin a transaction in a partition that already has its outcome.
-    GrantSurvivesEnd,
+    PermitSurvivesEnd,
     /// The producer of a transaction that has timed out is not fenced.
     TimeoutKeepsEpoch,
     /// A repeated end of a transaction is refused after the epoch has changed.
@@ -186,9 +186,9 @@ pub enum Failpoint {
     /// A restore takes a checkpoint that a sweep may delete.
     RestoreBelowFloor,
     /// A leader drops the tombstones that a long upload still needs.
-    HorizonNotHeld,
+    HorizonNotGuarded,
     /// Background work reads and writes its whole buffer at once.
-    PiecesNotCut,
+    PiecesNotSplit,
     /// The pauses of background work stay the same after a slow sync.
     SlowSyncsIgnored,
     /// Background work has no minimum rate.
@@ -282,7 +282,7 @@ impl Failpoint {
         Self::AddressOfReplacedDisk,
         Self::KafkaBatchTooEarly,
         Self::KafkaCount,
-        Self::KafkaBatchCut,
+        Self::KafkaBatchTrimmed,
         Self::NoAnnotationsFromSnapshots,
         Self::PublishesOvertake,
         Self::PredecessorNotChecked,
@@ -304,7 +304,7 @@ impl Failpoint {
         Self::FollowerServesCompacted,
         Self::ReplacedLeaderServesCompacted,
         Self::TombstoneWaitNotRestarted,
-        Self::HoleNotCut,
+        Self::HoleNotTrimmed,
         Self::UntrustedReplicaVotes,
         Self::RepairSkipsBatch,
         Self::RepairIgnoresMarks,
@@ -319,7 +319,7 @@ impl Failpoint {
         Self::CompleteBeforeMarkers,
         Self::EndingNotResumed,
         Self::EndIgnoresSerial,
-        Self::GrantSurvivesEnd,
+        Self::PermitSurvivesEnd,
         Self::TimeoutKeepsEpoch,
         Self::PreviousProducerForgotten,
         Self::CommitDuringPause,
@@ -349,8 +349,8 @@ impl Failpoint {
         Self::TakeoverIsNoRoot,
         Self::NewerObjectsSwept,
         Self::RestoreBelowFloor,
-        Self::HorizonNotHeld,
-        Self::PiecesNotCut,
+        Self::HorizonNotGuarded,
+        Self::PiecesNotSplit,
         Self::SlowSyncsIgnored,
         Self::PausesUnbounded,
         Self::IdleLogIgnored,

@@ -6,18 +6,18 @@
 //! not support the new level cannot start or connect.
 //!
 //! To change a format: add a constant for the new level, document what it adds, set [`NEWEST`] to it, and use the new
-//! format only if [`Meta::feature_level`](crate::meta::Meta::feature_level) has reached it.
+//! format only if `Meta::feature_level` has reached it.
 
 /// The oldest formats.
 pub const BASE: u32 = 1;
-/// Members can change their addresses: [`Change::SetAddresses`](crate::meta::Change::SetAddresses) in the log of the
+/// Members can change their addresses: `Change::SetAddresses` in the log of the
 /// metadata shard, and the message `Addresses` on links between peers that both support this level.
 pub const ADDRESSES: u32 = 2;
 /// Peers correct the time of a slot after a clock was wrong.
 pub const TIME_CORRECTIONS: u32 = 2;
 /// Batches of Kafka producers are stored as they came, see [`crate::record`].
 pub const KAFKA_BATCHES: u32 = 2;
-/// Topics have [`Annotations`](crate::meta::Annotations), in the log and the snapshots of the metadata shard.
+/// Topics have `Annotations`, in the log and the snapshots of the metadata shard.
 pub const ANNOTATIONS: u32 = 2;
 /// A forwarded publish names its place among those of its connection.
 pub const PUBLISH_ORDER: u32 = 3;
@@ -25,7 +25,7 @@ pub const PUBLISH_ORDER: u32 = 3;
 pub const LARGE_BATCHES: u32 = 3;
 /// Peers request the greatest timestamps in the parts of a partition.
 pub const TIME_INDEX: u32 = 3;
-/// [`MetaCommand::UpdateTopic`](crate::meta::MetaCommand::UpdateTopic) in the log of the metadata shard.
+/// `MetaCommand::UpdateTopic` in the log of the metadata shard.
 pub const TOPIC_UPDATES: u32 = 3;
 /// Peers forward requests to the coordinators of Kafka's groups, whose entries have version 2.
 pub const KAFKA_COORDINATOR: u32 = 3;
@@ -35,13 +35,13 @@ pub const USAGE_REPORTS: u32 = 3;
 pub const COMPACTION: u32 = 3;
 /// Transactions: their commands, requests and state, and markers in partitions.
 pub const TRANSACTIONS: u32 = 3;
-/// Peers route by [`Zones`](crate::cube::Zones), and a forwarded pull says whether a follower may report the end of a partition.
+/// Peers route by `Zones`, and a forwarded pull says whether a follower may report the end of a partition.
 pub const ZONES: u32 = 3;
-/// Peers report their load, and the metadata has a [`BalancingState`](crate::meta::BalancingState).
+/// Peers report their load, and the metadata has a `BalancingState`.
 pub const BALANCING: u32 = 3;
 /// Peers pause commits, request both ends of partitions, and read behind open transactions.
 pub const CUTS: u32 = 4;
-/// The metadata has [`Accounts`](crate::access::Accounts), and the senders of requests for groups may be users.
+/// The metadata has `Accounts`, and the senders of requests for groups may be users.
 pub const ACCOUNTS: u32 = 4;
 /// Responses and deletions have counts of messages, without the holes between them.
 pub const MESSAGE_COUNTS: u32 = 4;
@@ -69,16 +69,16 @@ pub const REPAIR: u32 = 4;
 pub const RETRY_TIMES: u32 = 4;
 /// Requests and responses between peers, and snapshots of the metadata, have tagged sections.
 pub const SECTIONS: u32 = 4;
-/// The metadata has an [`ArchiveState`](crate::archive::ArchiveState), and peers write checkpoints to object storage.
+/// The metadata has an `ArchiveState`, and peers write checkpoints to object storage.
 pub const ARCHIVE: u32 = 4;
 
 /// Peers store how far they have seen each other's logs, and notice a disk that went back.
 pub const LOG_MARKS: u32 = 5;
 
-/// The state of each shard has a [`ShardHistory`](crate::history::ShardHistory), which replicas compare.
+/// The state of each shard has a `ShardHistory`, which replicas compare.
 pub const HISTORIES: u32 = 5;
 
-/// Peers combine damaged copies. A loss leaves holes, and a [`LossRecord`](crate::meta::LossRecord) in the metadata.
+/// Peers combine damaged copies. A loss leaves holes, and a `LossRecord` in the metadata.
 pub const LOSSES: u32 = 5;
 
 /// An upload replaces single objects of the archive, instead of their whole slot.
@@ -90,7 +90,7 @@ pub const STAMPS: u32 = 5;
 /// Users share their transactional IDs.
 pub const SHARED_IDS: u32 = 5;
 
-/// Users have [`ClientQuotas`](crate::access::ClientQuotas), in the log and the snapshots of the metadata shard.
+/// Users have `ClientQuotas`, in the log and the snapshots of the metadata shard.
 pub const CLIENT_QUOTAS: u32 = 5;
 
 /// A static token has other topics for each right. Commands change the rights of a token, and single quotas.

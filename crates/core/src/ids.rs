@@ -73,7 +73,7 @@ macro_rules! uuid {
 pub struct ParseIdError;
 
 id! {
-    /// Position of a peer in the hypercube, `0..N`. Displayed to users as a [label](crate::cube::Cube::label).
+    /// Position of a peer in the hypercube, `0..N`. Displayed to users as a label.
     Vertex(u16)
 }
 id! {

@@ -115,13 +115,15 @@ pub fn read_name(reader: &mut Reader) -> Result<Name, DecodeError> {
 }
 
 /// Writes a [`Retention`].
-pub(crate) fn write_retention(out: &mut Vec<u8>, retention: Retention) {
+#[doc(hidden)]
+pub fn write_retention(out: &mut Vec<u8>, retention: Retention) {
     out.option(retention.age_ms, |out, age| out.u64(age));
     out.option(retention.bytes, |out, bytes| out.u64(bytes));
 }
 
 /// Reads a [`Retention`].
-pub(crate) fn read_retention(reader: &mut Reader) -> Result<Retention, DecodeError> {
+#[doc(hidden)]
+pub fn read_retention(reader: &mut Reader) -> Result<Retention, DecodeError> {
     Ok(Retention {
         age_ms: reader.option("retention age", |reader| reader.u64("retention age"))?,
         bytes: reader.option("retention bytes", |reader| reader.u64("retention bytes"))?,

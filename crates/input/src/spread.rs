@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_input_is_not_held_back() {
+    async fn a_slow_input_is_not_delayed() {
         let (sender, rest) = mpsc::channel(1);
         sender.try_send(Ok(message(None))).unwrap();
         let next = timeout(Duration::from_secs(10), SpreadInput::new(rest, 4).next()).await;

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use hcube_cli_common::exit::ExitError;
 use hcube_cli_common::{output, peer_name};
-use hcube_core::cube::Cube;
 use hcube_core::ids::{ClusterId, Vertex};
+use hcube_metadata::cube::Cube;
 use hcube_tls::Authority;
 use serde::{Deserialize, Serialize};
 

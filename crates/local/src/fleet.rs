@@ -12,9 +12,9 @@ use hcube_cli_common::admin_pool::AdminPool;
 use hcube_cli_common::archive::ArchiveUse;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{self, Output};
-use hcube_core::cube::Cube;
 use hcube_core::ids::{ClusterId, Vertex};
 use hcube_core::limits;
+use hcube_metadata::cube::Cube;
 use rustix::process::Signal;
 
 use crate::admin::{self, LocalAdmin};

@@ -155,7 +155,7 @@ mod tests {
     fn a_port_in_use_is_reported_with_its_peer() {
         let base = find_free(2).unwrap();
         let ports = Ports::new(base, Vertex(1), Network::Direct);
-        let _held = TcpListener::bind(ports.peer).unwrap();
+        let _kept = TcpListener::bind(ports.peer).unwrap();
         let error = ports.check_free("1", Path::new("/none")).unwrap_err().to_string();
         assert!(error.contains(&format!("port {}", base + 101)), "{error}");
         assert!(error.contains("peer 1 "), "{error}");

@@ -71,8 +71,8 @@ pub enum WriteError {
     #[error("cannot create replica {replica} of shard {shard}: it was destroyed on this node")]
     Tombstoned { shard: ShardId, replica: ReplicaId },
     /// This node holds another replica of the shard.
-    #[error("this node holds replica {held} of shard {shard}, not {found}")]
-    OtherReplica { shard: ShardId, held: ReplicaId, found: ReplicaId },
+    #[error("this node holds replica {existing} of shard {shard}, not {found}")]
+    OtherReplica { shard: ShardId, existing: ReplicaId, found: ReplicaId },
 
     /// The write failed. The process must end.
     #[error("cannot write the log: {0}")]

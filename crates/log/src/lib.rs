@@ -4,7 +4,7 @@
 //! the simulator calls it, over a real or a faulty [`disk::Disk`].
 //!
 //! - [`Log`] appends entries, votes and bases of all shards to one write-ahead log; one `fdatasync` covers all.
-//! - [`Log::open`] scans the segments. It cuts a torn tail, and reports what damage has left of each shard.
+//! - [`Log::open`] scans the segments. It truncates a torn tail, and reports what damage has left of each shard.
 //! - [`sorted`] holds the files that records move into before their segments are deleted.
 //! - [`identity`] binds a disk to one incarnation of a node.
 

@@ -21,7 +21,7 @@ pub struct Recovery {
     pub note: Option<bytes::Bytes>,
     /// Where the log continues. All earlier writes are before it.
     pub end: SegmentPosition,
-    /// Size of the torn tail that was cut, in bytes. It was never durable.
+    /// Size of the torn tail that was truncated, in bytes. It was never durable.
     pub torn_bytes: u64,
     /// Bytes read during the scan.
     pub scanned_bytes: u64,

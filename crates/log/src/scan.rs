@@ -34,9 +34,9 @@ pub(crate) struct LoadedSegment {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ScanEnd {
-    /// The log continues at this position, and the rest is cut. For each segment, the end of its last frame with a
+    /// The log continues at this position, and the rest is truncated. For each segment, the end of its last frame with a
     /// valid header.
-    Cut(SegmentPosition, Vec<(u64, u64)>),
+    Truncated(SegmentPosition, Vec<(u64, u64)>),
     /// The log ends in damage and cannot continue in an existing segment.
     Damaged,
 }
@@ -265,7 +265,7 @@ impl<D: Disk> Scan<'_, D> {
         {
             // The lookahead began at the first invalid position, which may be far before the end.
             let ends = lookahead.ends.into_iter().filter(|(number, _)| *number >= position.segment);
-            return Ok(Some(ScanEnd::Cut(position, ends.collect())));
+            return Ok(Some(ScanEnd::Truncated(position, ends.collect())));
         }
         match parsed {
             Parsed::BadPayload(header, stored, computed) if self.is_chained(&header) => {
@@ -343,12 +343,12 @@ impl Lookahead {
                 self.raise(position);
             }
         }
-        // A file that was cut has lost nothing if zeros still follow its last frame.
+        // A file that was truncated has lost nothing if zeros still follow its last frame.
         let next = segment.raw.get(end as usize..).and_then(<[u8]>::first_chunk);
-        let is_cut = !segment.intact && next != Some(&[0; FRAME_HEADER_BYTES]);
+        let is_truncated = !segment.intact && next != Some(&[0; FRAME_HEADER_BYTES]);
         let hides_end =
             |block: &u64| *block < end + FRAME_HEADER_BYTES as u64 && end <= block + BLOCK_BYTES as u64;
-        if (is_cut || segment.unreadable.iter().any(hides_end)) && !segment.is_blank() {
+        if (is_truncated || segment.unreadable.iter().any(hides_end)) && !segment.is_blank() {
             self.raise(SegmentPosition { segment: segment.number, offset: u32::MAX });
         }
         self.ends.push((segment.number, end.min(segment.raw.len() as u64)));

@@ -75,7 +75,9 @@ impl DiskSchedule {
     /// `None` while the log is idle.
     pub fn piece_bytes(&self, now: Duration) -> Option<usize> {
         let bytes = PIECE_BYTES_MIN.max(self.log_rate / PIECES_PER_S);
-        usize::try_from(bytes).ok().filter(|_| self.is_log_busy(now) && !is_enabled(Failpoint::PiecesNotCut))
+        usize::try_from(bytes)
+            .ok()
+            .filter(|_| self.is_log_busy(now) && !is_enabled(Failpoint::PiecesNotSplit))
     }
 
     fn is_log_busy(&self, now: Duration) -> bool {

@@ -1,7 +1,7 @@
 //! Converts between the types of the HTTP API and those of the metadata.
 
 use hcube_api::archive::{ArchiveFailure, ArchiveReason, CloudIdentity, StoreAddress};
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 
 /// The metadata stores these names.
 const IDENTITIES: [(CloudIdentity, &str); 3] = [

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::FutureExt as _;
 use hcube_api::archive::ScheduleChange;
 use hcube_archive::{ArchiveJob, Config, JobProgress, StoreResult, jobs};
-use hcube_broker::Now;
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem, ArchiveSettings};
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem, ArchiveSettings};
+use hcube_protocol::Now;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 

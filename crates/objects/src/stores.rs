@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hcube_archive::{StoreAnswer, StoreOperation, StoreRequest, StoreResult};
-use hcube_core::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
+use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

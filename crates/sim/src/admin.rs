@@ -5,17 +5,16 @@ mod task;
 
 use std::collections::BTreeMap;
 
-use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_core::feature;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::{Change, Meta};
-use hcube_core::placement::NodeStatus;
 use hcube_core::topic::Name;
+use hcube_metadata::placement::NodeStatus;
+use hcube_metadata::{Change, Meta};
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use crate::counters::AdminCounters;
 use crate::simulation::Simulation;
 use crate::streams::pick;
-
 use task::{AdminOperation, NextStep, Task};
 
 /// Maximum number of peers.

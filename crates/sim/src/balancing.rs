@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Config, Request};
+use hcube_broker::Config;
 use hcube_core::ids::{NodeId, Slot, TopicId};
-use hcube_core::meta::Meta;
-use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Name, Retention, slot_of};
+use hcube_metadata::Meta;
+use hcube_metadata::rebalancer::{MoveLimits, Rebalancer};
+use hcube_protocol::Request;
+use hcube_protocol::request::TopicRef;
 
 use crate::scenario::{Scenario, initial_meta};
 use crate::simulation::{Simulation, SimulationConfig};

@@ -19,18 +19,17 @@ mod workers;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hcube_broker::request::{StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Answer, Error, PartitionId, Reply, Request, RequestId};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId, TopicId, Vertex};
 use hcube_core::topic::{Name, slot_of};
+use hcube_protocol::request::{StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Answer, Error, PartitionId, Reply, Request, RequestId};
 
 use crate::invariants::access::set_quotas;
 use crate::invariants::{check, clocks};
 use crate::machine::AcknowledgedBatch;
 use crate::simulation::Simulation;
 use crate::streams::{once_in, pick};
-
 use access::AccessClient;
 use greedy::Greedy;
 use kafka_group::SimKafkaGroup;

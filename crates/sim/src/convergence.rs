@@ -3,9 +3,9 @@
 
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Meta;
-use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer, replication};
-use hcube_core::placement::NodeStatus;
+use hcube_metadata::Meta;
+use hcube_metadata::placement::NodeStatus;
+use hcube_metadata::rebalancer::{MoveLimits, Rebalancer, replication};
 
 use crate::machine::NEW_LEVEL;
 use crate::simulation::Simulation;
@@ -92,11 +92,11 @@ fn holdings(sim: &Simulation, node: NodeId, meta: &Meta) -> Vec<String> {
     if rules < acknowledged {
         return vec![format!("node {node} has access rules {rules} instead of {acknowledged}")];
     }
-    let conf_differs = |(shard, placement): (ShardId, &hcube_core::meta::Placement)| {
+    let conf_differs = |(shard, placement): (ShardId, &hcube_metadata::Placement)| {
         let conf = peer.conf(shard).filter(|conf| **conf != placement.conf())?;
         Some(format!("node {node} has {conf:?} for shard {shard} instead of {:?}", placement.conf()))
     };
-    let differs = |(shard, placement): (ShardId, &hcube_core::meta::Placement)| {
+    let differs = |(shard, placement): (ShardId, &hcube_metadata::Placement)| {
         let (holds, wanted) = (peer.replica(shard), placement.replica_on(node));
         (holds != wanted)
             .then(|| format!("node {node} has replica {holds:?} of shard {shard} instead of {wanted:?}"))

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
-use hcube_broker::request::{Consume, LeasedRun, Take, TopicRef};
-use hcube_broker::{Answer, Config, Request, RequestId};
+use hcube_broker::Config;
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::feature;
 use hcube_core::ids::{ConsumerGroupId, TopicId};
 use hcube_core::topic::Retention;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{Consume, LeasedRun, Take, TopicRef};
+use hcube_protocol::{Answer, Request, RequestId};
 
 use crate::clients::SimPublisher;
 use crate::fanout::request;

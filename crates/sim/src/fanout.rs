@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::request::{StartPosition, TopicRef};
-use hcube_broker::{Answer, Config, Request, RequestId};
+use hcube_broker::Config;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, TopicId};
 use hcube_core::topic::{Retention, slot_of};
+use hcube_protocol::request::{StartPosition, TopicRef};
+use hcube_protocol::{Answer, Request, RequestId};
 
 use crate::clients::{SimPublisher, pull, values};
 use crate::scenario::initial_meta;

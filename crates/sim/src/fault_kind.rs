@@ -21,7 +21,7 @@ pub enum FaultKind {
     FullDisk,
     /// A sync fails, and the process exits.
     SyncError,
-    /// A file gets a flipped bit, zeros or a read error, or is cut or deleted.
+    /// A file gets a flipped bit, zeros or a read error, or is truncated or deleted.
     Damage,
     /// A disk is wiped, and the peer is replaced.
     WipedDisk,

@@ -45,9 +45,9 @@ fn inject_fault(sim: &mut Simulation, admin: &mut Administrator, fault: FaultKin
             let Some(other) = pick(&mut sim.streams.faults, &up).filter(|other| *other != at) else {
                 return false;
             };
-            sim.network.cut(at, other);
+            sim.network.sever(at, other);
             if fault == FaultKind::TwoWayPartition {
-                sim.network.cut(other, at);
+                sim.network.sever(other, at);
             }
         }
         FaultKind::Isolation => sim.network.isolate(at, sim.machines.len()),

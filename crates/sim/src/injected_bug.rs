@@ -52,7 +52,7 @@ impl InjectedBug {
                     | F::FollowerServesCompacted
                     | F::ReplacedLeaderServesCompacted
                     | F::TombstoneWaitNotRestarted
-                    | F::HoleNotCut
+                    | F::HoleNotTrimmed
                     | F::RepairIgnoresMarks
                     | F::SkipPassesRecord
                     | F::PinnedSegmentsNotErased
@@ -75,7 +75,7 @@ impl InjectedBug {
                     | F::CompleteBeforeMarkers
                     | F::EndingNotResumed
                     | F::EndIgnoresSerial
-                    | F::GrantSurvivesEnd
+                    | F::PermitSurvivesEnd
                     | F::ReusedSequenceAccepted
                     | F::LateJoinAccepted
                     | F::LateEndAccepted
@@ -124,7 +124,7 @@ impl InjectedBug {
         use Failpoint as F;
         matches!(
             self.failpoint(),
-            Some(F::PiecesNotCut | F::SlowSyncsIgnored | F::PausesUnbounded | F::IdleLogIgnored)
+            Some(F::PiecesNotSplit | F::SlowSyncsIgnored | F::PausesUnbounded | F::IdleLogIgnored)
         )
     }
 
@@ -151,7 +151,7 @@ impl InjectedBug {
                     | F::TakeoverIsNoRoot
                     | F::NewerObjectsSwept
                     | F::RestoreBelowFloor
-                    | F::HorizonNotHeld
+                    | F::HorizonNotGuarded
                     | F::OpenRecordsNotArchived
                     | F::AbsenceBelieved
                     | F::FenceStays

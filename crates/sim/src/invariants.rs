@@ -24,8 +24,8 @@ mod votes;
 
 use hcube_consensus::{Envelope, Write};
 use hcube_core::ids::ReplicaId;
-use hcube_core::meta::Meta;
 use hcube_log::Recovery;
+use hcube_metadata::Meta;
 
 use crate::machine::Machine;
 

@@ -8,19 +8,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 
 use hcube_archive::Archiver;
+use hcube_broker::Peer;
 use hcube_broker::address_book::AddressBook;
-use hcube_broker::archive::{ArchiveInput, ArchiveOutput};
-use hcube_broker::coordinator::CoordinatorInput;
-use hcube_broker::{Now, Peer, start};
 use hcube_consensus::Write;
 use hcube_coordinator::Coordinator;
 use hcube_core::feature;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, ReplicaId, ShardId, Vertex};
-use hcube_core::meta::{Founder, MemberAddresses, Meta};
+use hcube_core::meta::Founder;
 use hcube_log::disk::faulty::{FaultyDisk, FileInjury};
 use hcube_log::disk::{Disk as _, File as _};
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
 use hcube_log::{HardState, Log, LogPosition, Op, OpenError, Recovery, WriteError};
+use hcube_metadata::{MemberAddresses, Meta};
+use hcube_protocol::archive::{ArchiveInput, ArchiveOutput};
+use hcube_protocol::coordinator::CoordinatorInput;
+use hcube_protocol::{Now, genesis};
 use hcube_storage::Storage;
 
 pub(crate) use durable::AcknowledgedBatch;
@@ -182,7 +184,7 @@ impl Machine {
 
     /// Writes the initial state of a founding member to the disk.
     pub fn write_genesis(&mut self, node: NodeId, meta: &Meta, config: &hcube_log::Config) {
-        self.found(node, meta, config, &start::genesis_ops(meta, node));
+        self.found(node, meta, config, &genesis::genesis_ops(meta, node));
     }
 
     /// Makes the disk that of a founder whose log begins with `ops`.

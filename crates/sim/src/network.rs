@@ -13,7 +13,7 @@ const PACKET_BYTES: usize = 1_400;
 /// State of the network.
 pub(crate) struct SimNetwork {
     rng: Rng,
-    cut: BTreeSet<(usize, usize)>,
+    severed: BTreeSet<(usize, usize)>,
     /// Machines that remain disconnected when the connections are repaired.
     disconnected: BTreeSet<usize>,
     /// Lost frames per thousand.
@@ -31,7 +31,7 @@ pub(crate) struct SimNetwork {
     /// The machine that loses all large ones.
     small_mtu_machine: Option<usize>,
     /// Until when each connection waits for a lost packet.
-    held_until_us: BTreeMap<(usize, usize), u64>,
+    delayed_until_us: BTreeMap<(usize, usize), u64>,
     pub lost: u64,
     pub repeated: u64,
 }
@@ -40,7 +40,7 @@ impl SimNetwork {
     pub fn new(rng: Rng) -> Self {
         Self {
             rng,
-            cut: BTreeSet::new(),
+            severed: BTreeSet::new(),
             disconnected: BTreeSet::new(),
             loss: 0,
             duplication: 0,
@@ -49,7 +49,7 @@ impl SimNetwork {
             has_real_timeout: false,
             lossy_machine: None,
             small_mtu_machine: None,
-            held_until_us: BTreeMap::new(),
+            delayed_until_us: BTreeMap::new(),
             lost: 0,
             repeated: 0,
         }
@@ -80,15 +80,15 @@ impl SimNetwork {
         Some(arrives_us - now_us)
     }
 
-    /// How long a frame waits behind lost packets. One that can never arrive cuts its connection.
-    pub fn hold_up(&mut self, from: usize, to: usize, bytes: usize, now_us: u64) -> u64 {
-        if self.small_mtu_machine == Some(to) && bytes > PACKET_BYTES && self.cut.insert((from, to)) {
-            self.held_until_us.insert((from, to), now_us + LINK_TIMEOUT_US + 2 * RETRANSMISSION_US);
+    /// How long a frame waits behind lost packets. One that can never arrive breaks its connection.
+    pub fn queueing_us(&mut self, from: usize, to: usize, bytes: usize, now_us: u64) -> u64 {
+        if self.small_mtu_machine == Some(to) && bytes > PACKET_BYTES && self.severed.insert((from, to)) {
+            self.delayed_until_us.insert((from, to), now_us + LINK_TIMEOUT_US + 2 * RETRANSMISSION_US);
         }
         if self.lossy_machine != Some(to) {
             return 0;
         }
-        let until_us = self.held_until_us.entry((from, to)).or_default();
+        let until_us = self.delayed_until_us.entry((from, to)).or_default();
         if *until_us <= now_us && self.rng.below(4) == 0 {
             *until_us = now_us + RETRANSMISSION_US * if self.rng.below(4) == 0 { 3 } else { 1 };
         }
@@ -98,11 +98,11 @@ impl SimNetwork {
     /// Call it again and again: it also replaces the connections that have timed out.
     pub fn lose_large_packets(&mut self, at: usize, now_us: u64) {
         self.small_mtu_machine = Some(at);
-        self.cut.retain(|pair| self.held_until_us.get(pair).is_none_or(|until_us| now_us < *until_us));
+        self.severed.retain(|pair| self.delayed_until_us.get(pair).is_none_or(|until_us| now_us < *until_us));
     }
 
     fn loses(&mut self, from: usize, to: usize) -> bool {
-        let loses = self.is_cut(from, to) || self.rng.below(1000) < self.loss;
+        let loses = self.is_severed(from, to) || self.rng.below(1000) < self.loss;
         self.lost += u64::from(loses);
         loses
     }
@@ -118,24 +118,26 @@ impl SimNetwork {
         if self.has_real_timeout { LINK_TIMEOUT_US } else { self.rng.below(2_000_000) }
     }
 
-    pub fn is_cut(&self, from: usize, to: usize) -> bool {
-        self.cut.contains(&(from, to)) || self.disconnected.contains(&from) || self.disconnected.contains(&to)
+    pub fn is_severed(&self, from: usize, to: usize) -> bool {
+        self.severed.contains(&(from, to))
+            || self.disconnected.contains(&from)
+            || self.disconnected.contains(&to)
     }
 
     /// Whether two machines can connect, which needs both directions.
     pub fn connects(&self, one: usize, other: usize) -> bool {
-        !self.is_cut(one, other) && !self.is_cut(other, one)
+        !self.is_severed(one, other) && !self.is_severed(other, one)
     }
 
     /// Drops all further frames from one machine to another.
-    pub fn cut(&mut self, from: usize, to: usize) {
-        self.cut.insert((from, to));
+    pub fn sever(&mut self, from: usize, to: usize) {
+        self.severed.insert((from, to));
     }
 
     /// Disconnects a machine from all others.
     pub fn isolate(&mut self, at: usize, machines: usize) {
         for other in (0..machines).filter(|other| *other != at) {
-            self.cut.extend([(at, other), (other, at)]);
+            self.severed.extend([(at, other), (other, at)]);
         }
     }
 
@@ -151,12 +153,12 @@ impl SimNetwork {
 
     /// Repairs all connections.
     pub fn repair(&mut self) {
-        self.cut.clear();
+        self.severed.clear();
     }
 
     /// Repairs the connections of one machine.
     pub fn repair_machine(&mut self, at: usize) {
-        self.cut.retain(|(from, to)| *from != at && *to != at);
+        self.severed.retain(|(from, to)| *from != at && *to != at);
     }
 
     /// Ends all faults.

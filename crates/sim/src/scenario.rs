@@ -12,12 +12,13 @@ mod timed_publisher;
 mod transactional;
 
 use bytes::Bytes;
-use hcube_broker::request::{StartPosition, TopicRef};
-use hcube_broker::{Config, MergePolicy};
+use hcube_broker::Config;
 use hcube_core::feature;
 use hcube_core::ids::ClusterId;
-use hcube_core::meta::{Meta, genesis};
 use hcube_core::topic::kafka_groups_topic;
+use hcube_metadata::{Meta, genesis};
+use hcube_protocol::MergePolicy;
+use hcube_protocol::request::{StartPosition, TopicRef};
 
 use crate::admin::Administrator;
 use crate::clients::{Clients, PARTITIONS, pull, read_replica};
@@ -380,7 +381,7 @@ impl Run {
         let placement = self.sim.newest_meta().placement_of(shard).expect("every slot is placed").clone();
         let end = self.sim.time_us + HEALING_US;
         loop {
-            let read = |r: hcube_core::meta::Replica| {
+            let read = |r: hcube_metadata::Replica| {
                 read_replica(&self.clients, &mut self.sim, topic, partition, r.node)
             };
             let mut contents: Vec<Vec<Bytes>> = placement.replicas().map(read).collect();

@@ -11,21 +11,19 @@ mod reset_founder;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_archive::{StoreRequest, StoreResult};
-use hcube_broker::coordinator::CoordinatorOutput;
-use hcube_broker::{
-    Config, Event, LocalRecords, Now, PublishConnection, Reply, Request, RequestId, WatchRequest,
-};
+use hcube_broker::Config;
 use hcube_core::ids::Incarnation;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_protocol::coordinator::CoordinatorOutput;
+use hcube_protocol::{Event, LocalRecords, Now, PublishConnection, Reply, Request, RequestId, WatchRequest};
 
 use crate::counters::EventCounters;
 use crate::injected_bug::InjectedBug;
 use crate::invariants::{Invariants, clocks};
 use crate::machine::{Machine, NEW_LEVEL, StartResult};
 use crate::network::SimNetwork;
-use crate::streams::{RngStreams, once_in};
-
 use crate::store::StoreLink;
+use crate::streams::{RngStreams, once_in};
 use disk::Job;
 
 /// Tick interval of a peer in microseconds of its own clock.

@@ -10,11 +10,11 @@ use hcube_archive::{
     ArchiveJob, CHECKPOINTS, Checkpoint, RestoreMode, RestoreOrder, RestorePlan, StoreAnswer, StoreError,
     StoreOperation, StoreResult, jobs,
 };
-use hcube_broker::Now;
-use hcube_core::archive::{ArchiveLocation, ArchiveProblem};
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_core::rng::Rng;
 use hcube_log::disk::faulty::FaultyDisk;
+use hcube_metadata::archive::{ArchiveLocation, ArchiveProblem};
+use hcube_protocol::Now;
 
 use crate::invariants::restored::RestoredCluster;
 use crate::invariants::{check, violated};

@@ -1,10 +1,8 @@
-//! Executes the steps of a compaction by key, see [`hcube_broker::compaction`].
+//! Executes the steps of a compaction by key, see [`hcube_protocol::compaction`].
 
 use std::io;
 use std::ops::Range;
 
-use hcube_broker::compaction::{CompactionStep, StepResult};
-use hcube_broker::slot::{AbortedBatches, Chunk, ChunkLocation};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature::SPLIT_BATCHES;
 use hcube_core::key::{KeyDigest, KeyHasher};
@@ -13,6 +11,8 @@ use hcube_core::record::{Batch, BatchError, greatest_timestamp_ms};
 use hcube_log::SortedFileMeta;
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{Row, SortedWriter};
+use hcube_protocol::compaction::{CompactionStep, StepResult};
+use hcube_protocol::slot::{AbortedBatches, Chunk, ChunkLocation};
 
 use crate::Storage;
 use crate::key_map::KeyMap;
@@ -206,7 +206,7 @@ impl<D: Disk> Storage<D> {
             let is_replaced = filter.replaces_all(chunk) && chunk.holes < chunk.end - chunk.first;
             if !is_replaced {
                 if let Some(holes) = self.holes_if_unchanged(step, filter, (chunk, file), may_proceed)? {
-                    // A chunk that was cut for a snapshot has an estimate.
+                    // A chunk that was trimmed for a snapshot has an estimate.
                     result
                         .replaced
                         .extend((holes != chunk.holes).then_some((*chunk, Chunk { holes, ..*chunk })));

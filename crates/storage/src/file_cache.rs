@@ -6,9 +6,8 @@ use std::io;
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{SortedError, SortedFile};
 use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_protocol::ReadError;
 use parking_lot::{Mutex, MutexGuard};
-
-use hcube_broker::ReadError;
 
 /// Limit of open file descriptors. Each sorted file needs one, and another one for each segment that it pins.
 const OPEN_FILES_MAX: usize = 256;

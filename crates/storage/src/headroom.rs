@@ -3,9 +3,9 @@
 
 use std::io;
 
-use hcube_broker::{Flush, ShardState};
 use hcube_log::disk::{Disk, File};
 use hcube_log::sorted;
+use hcube_protocol::{Flush, ShardState};
 
 use crate::Storage;
 

@@ -19,10 +19,6 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_broker::command::{PartitionId, batch_of};
-use hcube_broker::damage::{DiskPart, FailedRead};
-use hcube_broker::request::StoredBatch;
-use hcube_broker::{BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState};
 use hcube_consensus::Fetch;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::key::KeyHasher;
@@ -30,6 +26,12 @@ use hcube_core::record::{Batch, BatchError, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
 use hcube_log::sorted::{self, Row, SortedError, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
+use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::damage::{DiskPart, FailedRead};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{
+    BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState,
+};
 use parking_lot::{Mutex, MutexGuard};
 
 pub use compaction::KEY_MAP_BYTES;
@@ -407,7 +409,7 @@ impl<D: Disk> Storage<D> {
             let offset = Some(next).filter(|next| *next < offsets.end)?;
             let row = match error.take().or_else(|| rows.as_mut()?.next()) {
                 Some(Ok(row)) if row.base_offset <= offset => {
-                    Ok(cut_hole(Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, &offsets))
+                    Ok(trim_hole(Row { timestamp_ms: row.timestamp_ms.min(newest_ms), ..row }, &offsets))
                 }
                 Some(Err(error)) => Err(error),
                 _ => Err(SortedError::Missing { id: file.id, offset }),
@@ -443,12 +445,12 @@ impl<D: Disk> Storage<D> {
 }
 
 /// Limits a row without records to these offsets. Replicas join their holes differently, so one may reach beyond its chunk.
-fn cut_hole(row: Row, offsets: &Range<u64>) -> Row {
+fn trim_hole(row: Row, offsets: &Range<u64>) -> Row {
     let (first, end) = (row.base_offset.max(offsets.start), row.end_offset().min(offsets.end));
     let is_hole = is_sparse(&row.batch) && messages_count(&row.batch) == 0;
     match u32::try_from(end.saturating_sub(first)) {
         Ok(records @ 1..)
-            if is_hole && records < row.records && !failpoints::is_enabled(Failpoint::HoleNotCut) =>
+            if is_hole && records < row.records && !failpoints::is_enabled(Failpoint::HoleNotTrimmed) =>
         {
             Row { base_offset: first, records, batch: Batch::hole(records).bytes().clone(), ..row }
         }

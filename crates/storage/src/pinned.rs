@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use hcube_broker::{BatchSource, FlushInput};
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{self, PinnedBatch, PinnedSegment};
 use hcube_log::{LogPosition, LogReader, SortedFileId};
+use hcube_protocol::{BatchSource, FlushInput};
 
 /// Smaller batches, on average, are always copied, because small batches are much faster to read from a sorted file.
 pub(super) const MIN_BATCH_BYTES: u64 = 4 << 10;

@@ -1,8 +1,8 @@
 //! Collects the batches of a read within the limits and filters of its plan.
 
-use hcube_broker::request::StoredBatch;
-use hcube_broker::{ReadError, ReadPlan};
 use hcube_core::record::{Batch, is_sparse};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{ReadError, ReadPlan};
 
 use crate::damaged;
 

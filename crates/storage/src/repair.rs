@@ -1,18 +1,18 @@
-//! Executes the jobs of repairs and scrubs, see [`hcube_broker::damage`].
+//! Executes the jobs of repairs and scrubs, see [`hcube_protocol::damage`].
 
 use std::io;
 
-use hcube_broker::command::{PartitionId, batch_of};
-use hcube_broker::damage::{CheckedPart, RepairEvent, RepairJob};
-use hcube_broker::request::StoredBatch;
-use hcube_broker::start::Invitation;
-use hcube_broker::{BatchSource, FlushInput};
 use hcube_core::ids::ShardId;
 use hcube_log::SortedFileMeta;
 use hcube_log::disk::{Disk, is_damage};
 use hcube_log::identity::{DiskIdentity, IdentityError, MemberIdentity};
 use hcube_log::small_file::{self, METADATA_COPY};
 use hcube_log::sorted::{SortedError, SortedFile};
+use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::damage::{CheckedPart, RepairEvent, RepairJob};
+use hcube_protocol::genesis::Invitation;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{BatchSource, FlushInput};
 
 use crate::Storage;
 

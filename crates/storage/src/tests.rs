@@ -4,10 +4,10 @@ use hcube_core::ids::{ReplicaId, ShardId, TopicId};
 use hcube_core::record::{BatchProducer, Record};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Base, Config, Entry, Log, LogPosition, Op};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::slot::{ChunkLocation, SlotStateMachine};
 
 use super::*;
-use hcube_broker::command::SlotCommand;
-use hcube_broker::slot::{ChunkLocation, SlotStateMachine};
 
 const SHARD: ShardId = ShardId(3);
 const PARTITION: PartitionId = (TopicId(9), 1);
@@ -99,7 +99,7 @@ fn a_plan_can_combine_files_log_and_memory() {
 }
 
 #[test]
-fn deleted_records_are_cut_off() {
+fn deleted_records_are_trimmed() {
     let f = fixture(4);
     let sources = [f.in_file(1, 0..2), f.in_log(2), BatchSource::Memory(f.batches[3].clone())];
     for log_start in 0..8u64 {

@@ -19,13 +19,12 @@ use hcube_local::fleet::{Fleet, FleetOptions, Lifetime};
 use hcube_local::ports;
 
 mod args;
-mod check;
-mod cuts;
+pub(crate) mod check;
 mod damage;
 mod data_dir;
 mod final_read;
 mod full_disk;
-mod history;
+pub(crate) mod history;
 mod injury;
 mod kafka;
 mod keys;
@@ -40,6 +39,7 @@ mod report;
 mod restore;
 mod rollback;
 mod schedule;
+mod severed;
 mod tmpfs;
 mod transactions;
 

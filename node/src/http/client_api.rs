@@ -10,7 +10,7 @@ use hcube_api::cluster::Health;
 use hcube_api::oauth::{OauthRequest, OauthToken};
 use hcube_api::openapi::{OperationId, Port, document};
 use hcube_api::{Code, Problem, media};
-use hcube_broker::command::GroupChange;
+use hcube_protocol::command::GroupChange;
 use http::{Method, Request, StatusCode};
 use tracing::Instrument as _;
 
@@ -18,18 +18,15 @@ use super::body::{self, Body, RequestBody, Response, ResponseGuard, with_resourc
 use super::context::{ConnectionContext, MatchedEndpoint, RequestContext, bearer};
 use super::error::ServeError;
 use super::record::RequestRecord;
-use super::response;
-use super::usage;
 use super::{
     AppState, cluster, console, groups, kafka_groups, origin, peer, publish, publish_stream, publishers,
-    pull, topics,
+    pull, response, topics, usage,
 };
-use crate::service::Service;
 use crate::service::access::caller::Caller;
 use crate::service::access::token_use;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::ready::{self, check_member};
-use crate::service::{archive, scrape};
+use crate::service::{Service, archive, scrape};
 
 /// Size of a form with a token, which is read before its sender is known.
 const FORM_BYTES_MAX: usize = 16 << 10;

@@ -4,9 +4,9 @@ mod plan;
 
 use hcube_api::Problem;
 use hcube_api::cluster::{ClusterQuery, PartitionRoute, RouteQuery};
-use hcube_broker::request::ask;
-use hcube_core::access::AccessAction;
 use hcube_core::topic::{Name, slot_of};
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::request::ask;
 use http::StatusCode;
 
 use super::body::Response;

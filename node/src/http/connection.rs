@@ -28,7 +28,7 @@ use crate::service::access::admission::ClientConnection;
 use crate::service::access::connection::ConnectionState;
 use crate::service::cluster::phase::{IDLE_BEFORE_CLOSE, Phase};
 use crate::service::error::overloaded;
-use crate::socket::{ReplayStream, WRITE_TIMEOUT};
+use crate::service::socket::{ReplayStream, WRITE_TIMEOUT};
 
 /// A connection is closed if it has no request for this long after the last one. A proxy must close first, because it would
 /// lose a request that it sends at the same moment. Load balancers of Google Cloud keep idle connections for 600 s, and those

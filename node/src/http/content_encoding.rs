@@ -9,7 +9,7 @@ use http::HeaderMap;
 use http::header::CONTENT_ENCODING;
 use tokio::sync::Semaphore;
 
-use crate::blocking_task::spawn_blocking;
+use crate::peer::blocking_task::spawn_blocking;
 use crate::service::limits::memory::Reservation;
 
 /// The supported encodings, as in the header `Accept-Encoding`.

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use hcube_api::groups::{GroupList, GroupPatch, ResetGroup, SelectDead};
 use hcube_api::messages::Start;
 use hcube_api::{Code, Problem, json};
-use hcube_broker::command::GroupChange;
-use hcube_broker::request::ask;
-use hcube_core::access::AccessAction;
-use hcube_core::meta::Topic;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::command::GroupChange;
+use hcube_protocol::request::ask;
 use http::StatusCode;
 
 use super::body::Response;

@@ -3,8 +3,8 @@
 use hcube_api::kafka_groups::{list_query, topic_query};
 use hcube_api::openapi::OperationId;
 use hcube_api::{Problem, json};
-use hcube_core::access::AccessAction;
 use hcube_core::topic::Name;
+use hcube_metadata::access::AccessAction;
 use http::StatusCode;
 
 use super::body::{RequestBody, Response};

@@ -7,8 +7,8 @@ use hcube_api::media::{PublishFormat, PullFormat};
 use hcube_api::messages::{PublishRequest, Start, unknown_partition};
 use hcube_api::{Code, Problem, headers};
 use hcube_core::ids::ProducerId;
-use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, ExactRecord};
+use hcube_metadata::Topic;
 use http::header::ACCEPT;
 use http::{HeaderName, StatusCode};
 

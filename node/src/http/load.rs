@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use hcube_api::load::{Balancing, BalancingMove, BusyPartition, ClusterLoad, PeerLoad};
-use hcube_broker::request::ask;
-use hcube_core::access::AccessAction;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
 use hcube_core::load::Traffic;
-use hcube_core::meta::{LoadKind, LoadMove, LoadStep};
 use hcube_core::topic::slot_of;
+use hcube_metadata::access::AccessAction;
+use hcube_metadata::{LoadKind, LoadMove, LoadStep};
+use hcube_protocol::request::ask;
 
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::cluster_view::ClusterView;

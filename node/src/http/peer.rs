@@ -3,7 +3,7 @@
 use hcube_api::Problem;
 use hcube_api::label::Label;
 use hcube_api::peer::{PeerConnections, PeerSettings};
-use hcube_core::access::{AccessAction, Resource};
+use hcube_metadata::access::{AccessAction, Resource};
 use http::StatusCode;
 
 use super::body::Response;

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
+use hcube_api::messages::PublishRequest;
 use hcube_api::stream::{FrameReader, PROTOCOL, Publish, PublishResult, StreamAck};
-use hcube_api::{Code, Problem, messages::PublishRequest};
-use hcube_core::meta::TypedSettings;
+use hcube_api::{Code, Problem};
 use hcube_core::topic::Name;
+use hcube_metadata::TypedSettings;
 use http::header::{CONNECTION, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
@@ -36,7 +37,7 @@ use crate::service::limits::ConnectionRequest;
 use crate::service::limits::blocking::run_blocking;
 use crate::service::publish::append::{OrderedAppender, publish_target};
 use crate::service::publish::key_layout::announce_strays;
-use crate::socket::{ClientSocket, WRITE_TIMEOUT};
+use crate::service::socket::{ClientSocket, WRITE_TIMEOUT};
 
 /// The stream is not read while this many of its batches are in flight.
 const IN_FLIGHT_MAX: usize = 1024;

@@ -2,9 +2,9 @@
 
 use hcube_api::publishers::{Publisher, RegisterPublisher};
 use hcube_api::{Problem, json};
-use hcube_broker::command::PreviousRegistration;
-use hcube_broker::request::ask;
 use hcube_core::topic::Name;
+use hcube_protocol::command::PreviousRegistration;
+use hcube_protocol::request::ask;
 use http::StatusCode;
 
 use super::body::Response;

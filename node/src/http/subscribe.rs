@@ -14,7 +14,7 @@ use hcube_api::keys::{INDEXING, has_reason};
 use hcube_api::media::PullFormat;
 use hcube_api::messages::{Message, Start, frames, sse};
 use hcube_api::{Problem, headers};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderName, HeaderValue};
 use tokio::sync::mpsc;

@@ -9,11 +9,11 @@ use hcube_api::topics::{
     TopicDescription, TopicDetails, TopicOverview, TopicQuery, TopicSummary,
 };
 use hcube_api::{Code, Problem, json};
-use hcube_broker::request::{answer, ask};
-use hcube_core::access::AccessAction;
 use hcube_core::ids::Slot;
-use hcube_core::meta::Topic;
 use hcube_core::topic::{Name, slot_of};
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::request::{answer, ask};
 use http::StatusCode;
 
 use super::body::Response;
@@ -254,7 +254,7 @@ fn planned_partition(view: &ClusterView, topic: &Topic, partition: u16) -> Parti
     let replica =
         |node, votes| Some(ReplicaInfo { label: view.label_of(node)?, node_id: node, in_sync: None, votes });
     let replicas = placement.into_iter().flat_map(|placement| {
-        placement.replicas().filter_map(|held| replica(held.node, placement.votes(held.node)))
+        placement.replicas().filter_map(|hosted| replica(hosted.node, placement.votes(hosted.node)))
     });
     Partition {
         partition,

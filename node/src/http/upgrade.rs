@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::upgrade;
 use tokio_io_timeout::TimeoutStream;
 
-use crate::socket::{ClientSocket, ReplayStream};
+use crate::service::socket::{ClientSocket, ReplayStream};
 
 /// The type that hyper reads from and writes to.
 type HttpIo = TokioIo<Pin<Box<TimeoutStream<ReplayStream>>>>;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::usage::{DeliveryList, DiskList, OpenDelivery, PeerCompaction, PeerDisk, TopicSize};
-use hcube_broker::request::{OpenRun, ask};
-use hcube_core::access::AccessAction;
 use hcube_core::topic::Name;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::request::{OpenRun, ask};
 use http::StatusCode;
 use serde::Serialize;
 

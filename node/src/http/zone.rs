@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hcube_api::messages::PullQuery;
 use hcube_api::{Code, Problem, headers};
-use hcube_core::meta::{Member, Topic};
 use hcube_core::topic::slot_of;
+use hcube_metadata::{Member, Topic};
 use http::StatusCode;
 use http::header::LOCATION;
 use tokio::time::sleep;

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_api::Problem;
-use hcube_core::access::{
-    AccessAction, AccountChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME,
-    Resource,
-};
+use hcube_core::access::{Acl, AclOperation, AclPattern, AclPermission, AclResource, CLUSTER_NAME};
 use hcube_core::feature;
+use hcube_metadata::access::{AccessAction, AccountChange, Resource};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     AclCreation, AclCreationResult, AclDescription, CreateAclsRequestData, CreateAclsResponseData,

@@ -5,11 +5,11 @@ use std::iter::once;
 use std::sync::Arc;
 
 use hcube_api::Code;
-use hcube_core::access::AccessAction;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{Member, Topic};
-use hcube_core::placement::NodeStatus;
 use hcube_core::topic::{KAFKA_GROUPS, slot_of};
+use hcube_metadata::access::AccessAction;
+use hcube_metadata::placement::NodeStatus;
+use hcube_metadata::{Member, Topic};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     Coordinator, DescribeClusterBroker, DescribeClusterRequestData, DescribeClusterResponseData, ErrorCode,

@@ -12,16 +12,14 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use hcube_api::{Code, Problem};
-use hcube_broker::stamps::KnownStamps;
 use hcube_core::access::UserName;
 use hcube_core::feature;
+use hcube_protocol::stamps::KnownStamps;
 use kacrab_protocol::generated::{ApiKey, ApiVersionsRequestData};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::client_bugs;
-use super::decoded_size;
 use super::error::Unanswered;
 use super::fetch::ConsumerConnection;
 use super::frame::{FrameBuffer, TRANSFER_TIMEOUT, refused};
@@ -33,6 +31,7 @@ use super::request::{
     ClientPresence, KafkaContext, KafkaRequest, ParsedRequest, unknown_versions, versions_for,
 };
 use super::transactions::per_connection::ConnectionTransactions;
+use super::{client_bugs, decoded_size};
 use crate::service::Service;
 use crate::service::access::admission::{ClientConnection, RequestResources, Session};
 use crate::service::access::connection::SharedAddress;

@@ -10,7 +10,7 @@ mod session;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hcube_broker::ProbeMode;
+use hcube_protocol::ProbeMode;
 use kacrab_protocol::generated::fetch_request::FetchRequestData;
 use tokio::sync::Mutex;
 
@@ -22,7 +22,6 @@ use super::transactions;
 use crate::service::access::caller::SUBSCRIBE;
 use crate::service::limits::memory::Reservation;
 use crate::service::reads::reader::TopicReader;
-
 use polls::RemotePolls;
 use read::{FetchPosition, FetchReader, PartitionRead};
 use response::{FetchedPartition, FetchedTopic, TOPIC_ID_VERSION};

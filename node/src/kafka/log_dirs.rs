@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, stream};
-use hcube_broker::request::ask;
-use hcube_core::access::{AccessAction, Resource};
-use hcube_core::meta::{Placement, Topic};
 use hcube_core::topic::slot_of;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{Placement, Topic};
+use hcube_protocol::request::ask;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     DescribeLogDirsPartition, DescribeLogDirsRequestData, DescribeLogDirsResponseData, DescribeLogDirsResult,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
-use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
 use kacrab_protocol::generated::ErrorCode;
 use kacrab_protocol::{KafkaString, KafkaUuid};
 

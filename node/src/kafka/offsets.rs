@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use hcube_broker::Request as BrokerRequest;
-use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::Isolation;
-use hcube_core::access::AccessAction;
-use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::Request as BrokerRequest;
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::transaction::Isolation;
 use kacrab_protocol::generated::{
     DeleteRecordsPartitionResult, DeleteRecordsRequestData, DeleteRecordsResponseData,
     DeleteRecordsTopicResult, ErrorCode, ListOffsetsPartition, ListOffsetsPartitionResponse,

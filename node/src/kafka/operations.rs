@@ -1,6 +1,7 @@
 //! The rights of a client as Kafka's authorized operations: a bit for each one.
 
-use hcube_core::access::{AccessAction, AclOperation, Resource};
+use hcube_core::access::AclOperation;
+use hcube_metadata::access::{AccessAction, Resource};
 use kacrab_protocol::KafkaString;
 
 use super::names::parse_name;

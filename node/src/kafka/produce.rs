@@ -8,15 +8,15 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use hcube_api::{Code, Problem};
 use hcube_broker::open_batches::OpenBatches;
-use hcube_broker::request::ask;
-use hcube_broker::stamps::RequestLane;
-use hcube_broker::transaction::TransactionRef;
-use hcube_core::access::{AccessAction, Resource};
 use hcube_core::ids::ProducerId;
-use hcube_core::meta::{Topic, TypedSettings};
 use hcube_core::record::BatchProducer;
 use hcube_core::record::kafka::KafkaBatch;
 use hcube_core::topic::Name;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{Topic, TypedSettings};
+use hcube_protocol::request::ask;
+use hcube_protocol::stamps::RequestLane;
+use hcube_protocol::transaction::TransactionRef;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     BatchIndexAndErrorMessage, ErrorCode, InitProducerIdRequestData, InitProducerIdResponseData,
@@ -196,7 +196,7 @@ impl ProducerConnection {
             if is_gap
                 && (batches.awaits_previous(&partition, batch)
                     || (may_overtake_failed_batch(&connection.state)
-                        && batches.grant_retry(&partition, batch)))
+                        && batches.allow_retry(&partition, batch)))
             {
                 response = refuse_successor(index);
             }

@@ -3,8 +3,9 @@
 pub(super) mod limits;
 
 use hcube_api::Problem;
-use hcube_core::access::{AccessAction, AccountChange, ClientQuotaChange, Resource, UserName};
+use hcube_core::access::UserName;
 use hcube_core::feature;
+use hcube_metadata::access::{AccessAction, AccountChange, ClientQuotaChange, Resource};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     AlterClientQuotasRequestData, AlterClientQuotasResponseData, DescribeClientQuotasRequestData,

@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{Placement, Topic};
 use hcube_core::topic::slot_of;
+use hcube_metadata::{Placement, Topic};
 
 use super::replicas;
 use super::request::KafkaContext;

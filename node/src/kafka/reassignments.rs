@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hcube_api::Problem;
-use hcube_core::access::{AccessAction, Resource};
 use hcube_core::feature;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::{Placement, StoredSettings, Topic};
 use hcube_core::topic::slot_of;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{Placement, StoredSettings, Topic};
 use kacrab_protocol::generated::{
     AlterPartitionReassignmentsRequestData, AlterPartitionReassignmentsResponseData, ErrorCode,
     ListPartitionReassignmentsRequestData, ListPartitionReassignmentsResponseData,
@@ -183,7 +183,7 @@ fn reassignment(
 #[cfg(test)]
 mod tests {
     use hcube_core::ids::ReplicaId;
-    use hcube_core::meta::Replica;
+    use hcube_metadata::Replica;
 
     use super::*;
 

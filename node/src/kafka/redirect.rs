@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hcube_api::Problem;
 use hcube_broker::Status;
-use hcube_core::meta::Topic;
 use hcube_core::topic::slot_of;
+use hcube_metadata::Topic;
 
 use crate::service::error::{ill, not_ready};
 
@@ -18,7 +18,7 @@ const NO_REQUEST_YET: u64 = u64::MAX;
 /// The redirects of one connection. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct ClientRedirects {
-    /// The last of [`hcube_broker::Observations::silence_alarms`] that was handled. `None` if the client cannot choose its peer.
+    /// The last of [`hcube_protocol::Observations::silence_alarms`] that was handled. `None` if the client cannot choose its peer.
     alarms: Option<Arc<AtomicU64>>,
 }
 
@@ -57,8 +57,8 @@ impl ClientRedirects {
 
 #[cfg(test)]
 mod tests {
-    use hcube_broker::Illness;
     use hcube_core::ids::TopicId;
+    use hcube_protocol::Illness;
 
     use super::*;
     use crate::service::cluster::member_status::tests::{new_cluster, view_with_links};

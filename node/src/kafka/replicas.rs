@@ -2,7 +2,7 @@
 
 use hcube_api::Problem;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::Placement;
+use hcube_metadata::Placement;
 
 use crate::service::topics::declared_replicas::parse_factor;
 

@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hcube_core::access::{Accounts, ScramCredential, ScramMechanism, UserName};
+use hcube_core::access::{ScramCredential, ScramMechanism, UserName};
+use hcube_metadata::access::Accounts;
 use hcube_tls::scram::{hash, sign};
 use subtle::ConstantTimeEq as _;
 
@@ -71,7 +72,7 @@ impl ScramExchange {
         })
     }
 
-    /// Checks the second message. Returns [`ScramUser::since`](hcube_core::access::ScramUser::since) and the response.
+    /// Checks the second message. Returns [`ScramUser::since`](hcube_metadata::access::ScramUser::since) and the response.
     pub fn finish(&self, message: &[u8]) -> Option<(u64, String)> {
         let text = str::from_utf8(message).ok().filter(|text| text.len() <= 3 * MESSAGE_BYTES_MAX)?;
         let (signed, proof) = text.rsplit_once(",p=")?;
@@ -135,7 +136,7 @@ fn invent(mechanism: ScramMechanism, name: &UserName, accounts: &Accounts, secre
 mod tests {
     use std::collections::BTreeMap;
 
-    use hcube_core::access::ScramUser;
+    use hcube_metadata::access::ScramUser;
     use hcube_tls::scram::credential;
     use proptest::prelude::*;
 

@@ -1,8 +1,8 @@
 //! Describes the settings of topics, peers and groups, and changes those of topics.
 
 use hcube_api::Problem;
-use hcube_core::access::{AccessAction, Resource};
-use hcube_core::meta::{StoredSettings, Topic};
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{StoredSettings, Topic};
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     AlterConfigsRequestData, AlterConfigsResponseData, DescribeConfigsRequestData, DescribeConfigsResource,

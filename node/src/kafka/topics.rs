@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use hcube_api::topics::{Partitioner, Partitions, PatchTopic};
 use hcube_api::{Code, Problem};
-use hcube_core::access::{AccessAction, Resource};
 use hcube_core::feature;
-use hcube_core::meta::{StoredSettings, Topic};
 use hcube_core::topic::Name;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{StoredSettings, Topic};
 use kacrab_protocol::generated::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreatePartitionsRequestData,
     CreatePartitionsResponseData, CreatePartitionsTopic, CreatePartitionsTopicResult,
@@ -20,9 +20,8 @@ use super::error::{self, KafkaError};
 use super::names::{TopicKey, is_reserved, parse_name, uuid};
 use super::replicas::{self, invalid_assignment};
 use super::request::KafkaContext;
-use crate::service::topics::declared_replicas;
 use crate::service::topics::topic_settings::{TopicSettings, set_partitioner};
-use crate::service::topics::{ChangedTopic, check_annotations};
+use crate::service::topics::{ChangedTopic, check_annotations, declared_replicas};
 
 /// Creates a topic on its first use, as Kafka does.
 pub(super) async fn create_on_first_use(context: &KafkaContext, name: &Name) -> Result<Arc<Topic>, Problem> {

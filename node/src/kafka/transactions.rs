@@ -4,11 +4,11 @@ pub(super) mod admin;
 pub(super) mod per_connection;
 
 use hcube_api::{Code, Problem};
-use hcube_broker::stamps::RequestLane;
-use hcube_broker::transaction::{
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::stamps::RequestLane;
+use hcube_protocol::transaction::{
     Isolation, Participant, ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange,
 };
-use hcube_core::access::AccessAction;
 use kacrab_protocol::generated::{
     AddOffsetsToTxnRequestData, AddOffsetsToTxnResponseData, AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequestData, AddPartitionsToTxnResponseData, AddPartitionsToTxnTopicResult,

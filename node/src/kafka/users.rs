@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use hcube_core::access::{
-    AccessAction, AccountChange, PasswordChange, ScramCredential, ScramMechanism, UserName,
-};
+use hcube_core::access::{ScramCredential, ScramMechanism, UserName};
+use hcube_metadata::access::{AccessAction, AccountChange, PasswordChange};
 use hcube_tls::scram;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use hcube_api::{Code, Problem};
 use hcube_core::feature;
 use hcube_core::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, MESSAGE_BYTES_DEFAULT};
-use hcube_core::meta::TypedSettings;
 use hcube_core::record::kafka::{CheckedRecords, KafkaBatch, KafkaBatchError, NO_TIMESTAMP, TimeSource};
 use hcube_core::record::{Batch, BatchError, BatchProducer};
 use hcube_core::topic::Name;
+use hcube_metadata::TypedSettings;
 use kacrab_protocol::generated::ErrorCode;
 
 use super::error::KafkaError;

@@ -20,7 +20,7 @@ use crate::service::access::connection::SharedAddress;
 use crate::service::access::ending::{EndedRequest, LOGIN_LABEL};
 use crate::service::cluster::phase::{Phase, closed};
 use crate::service::cluster::shared_hosts::Arrival;
-use crate::socket::ClientSocket;
+use crate::service::socket::ClientSocket;
 
 /// The connection was closed because its client does not read, or because it was evicted.
 pub(super) struct SlowClient;

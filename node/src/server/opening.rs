@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::http::Version;
-use crate::socket::{ClientSocket, ReplayStream};
+use crate::service::socket::{ClientSocket, ReplayStream};
 
 /// The first bytes of an HTTP/2 connection with prior knowledge (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use hcube_api::archive::ArchiveOverview;
-use hcube_core::archive::ArchiveCause;
+use hcube_metadata::archive::ArchiveCause;
 use hcube_objects::{address_of, failure_of};
 
 use super::broker::BrokerClient;

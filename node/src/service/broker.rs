@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
-use hcube_broker::{Answer, Error, Reply, Request};
-use hcube_core::access::{AccessAction, ClientQuotaKey, Quota, Resource};
+use hcube_core::access::{ClientQuotaKey, Quota};
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-use hcube_core::meta::rebalancer::lacks_majority;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::Name;
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::rebalancer::lacks_majority;
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::request::{Ask, FromAnswer, SlotStatus, TopicRef, ask};
+use hcube_protocol::{Answer, Error, Reply, Request};
 
 use super::access::caller::Caller;
 use super::cluster::cluster_view::ClusterView;

@@ -5,9 +5,9 @@ mod change;
 use hcube_api::messages::BatchAck;
 use hcube_api::topics::RetentionPolicy;
 use hcube_api::{Code, Problem};
-use hcube_broker::Error;
-use hcube_broker::transaction::TransactionError;
 use hcube_core::topic::Name;
+use hcube_protocol::Error;
+use hcube_protocol::transaction::TransactionError;
 
 /// Milliseconds after which a client may retry a request that exceeded a limit, or that came before the peer was ready.
 pub(crate) const RETRY_AFTER_MS: u64 = 1_000;

@@ -11,23 +11,23 @@ use std::time::SystemTime;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::groups::{GroupDescription, GroupLag, GroupPartition, GroupPatch};
 use hcube_api::{Code, Problem};
-use hcube_broker::command::GroupChange;
-use hcube_broker::request::{
-    Ask, Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, TopicInfo, answer, ask,
-};
-use hcube_broker::{Answer, Request};
-use hcube_core::access::AccessAction;
-use hcube_core::consumer_group::{ConsumerGroup, GroupEdit, GroupSettings};
+use hcube_core::consumer_group::{ConsumerGroup, GroupSettings};
 use hcube_core::feature;
 use hcube_core::ids::Vertex;
-use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
+use hcube_metadata::access::AccessAction;
+use hcube_metadata::{GroupEdit, Topic};
+use hcube_protocol::command::GroupChange;
+use hcube_protocol::request::{
+    Ask, Consume, DeadRun, GroupPosition, GroupSummary, LeasedRun, Take, TopicInfo, answer, ask,
+};
+use hcube_protocol::{Answer, Request};
 
 use super::access::caller::{SUBSCRIBE, since_1970_ms};
 use super::broker::{BrokerClient, BrokerReply, topic_ref};
 use super::error::RequestKind;
 use crate::Handle;
-use crate::metrics::Metrics;
+use crate::peer::metrics::Metrics;
 
 /// Partitions that one request reads or updates concurrently.
 const CONCURRENCY: usize = 32;

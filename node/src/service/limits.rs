@@ -230,10 +230,10 @@ mod tests {
         let limits = PortLimits::new(&Config { requests_max: 4, ..Config::default() });
         let (shop, billing): (Arc<str>, Arc<str>) = ("shop".into(), "billing".into());
         let admit = |tenant| limits.request(Some(tenant));
-        let held = [admit(&shop).unwrap(), admit(&shop).unwrap()];
+        let taken = [admit(&shop).unwrap(), admit(&shop).unwrap()];
         assert_eq!(admit(&shop).unwrap_err().code, Code::TooManyRequests);
         let other = admit(&billing).unwrap();
-        drop((held, other));
+        drop((taken, other));
         assert!(admit(&shop).is_ok() && limits.tenant_requests.lock().is_empty());
     }
 
@@ -251,12 +251,12 @@ mod tests {
     fn requests_of_one_connection_are_limited() {
         let limits = limits();
         let connection = Arc::<ConnectionState>::default();
-        let held = [
+        let taken = [
             limits.connection_request(&connection).unwrap(),
             limits.connection_request(&connection).unwrap(),
         ];
         assert_eq!(limits.connection_request(&connection).unwrap_err().code, Code::TooManyRequests);
-        drop(held);
+        drop(taken);
         assert!(limits.connection_request(&connection).is_ok());
         assert!(connection.idle().is_some());
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hcube_api::Problem;
-use hcube_broker::request::ask;
+use hcube_protocol::request::ask;
 
 use super::access::caller::Caller;
 use super::broker::BrokerClient;

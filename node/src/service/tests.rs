@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use hcube_api::groups::{GroupAcks, PullGroup};
 use hcube_api::{Code, Problem};
-use hcube_broker::Request;
-use hcube_broker::request::StartPosition;
 use hcube_core::ids::{ClusterId, TopicId, Vertex};
 use hcube_core::meta::Founder;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Name, Retention};
+use hcube_protocol::Request;
+use hcube_protocol::request::StartPosition;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ use super::limits::PortLimits;
 use super::publish::append::append_batch;
 use super::reads::reader::{ReadLimits, TopicReader};
 use super::{Config, Service};
-use crate::config::Secret;
+use crate::peer::config::Secret;
 use crate::{BootstrapParams, Node};
 
 const TOKEN: &[u8] = b"the token of these tests";

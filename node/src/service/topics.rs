@@ -8,17 +8,19 @@ use std::time::{Duration, Instant};
 
 use hcube_api::topics::{MessageBytes, NewTopic, Partitions, TopicPatch};
 use hcube_api::{Code, Problem};
-use hcube_broker::Error;
-use hcube_broker::request::{Ask, TopicInfo, ask};
-use hcube_core::access::{AccessAction, Resource, TargetTopic};
+use hcube_core::access::TargetTopic;
 use hcube_core::feature;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::settings::{
-    CLEANUP_POLICY, COMPACTED, CompactionRules, IMPLIED_TOMBSTONES, KEYS_AT_HOME, LAG_MAX, LAG_MIN,
-    MESSAGE_BYTES, PARTITIONER, TOMBSTONE_RETENTION, TOMBSTONES_STAY,
+use hcube_core::setting_names::{
+    CLEANUP_POLICY, COMPACTED, IMPLIED_TOMBSTONES, KEYS_AT_HOME, LAG_MAX, LAG_MIN, MESSAGE_BYTES,
+    PARTITIONER, TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
-use hcube_core::meta::{Annotations, StoredSettings, Topic, TopicUpdate};
 use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::settings::CompactionRules;
+use hcube_metadata::{Annotations, StoredSettings, Topic, TopicUpdate};
+use hcube_protocol::Error;
+use hcube_protocol::request::{Ask, TopicInfo, ask};
 
 use self::topic_settings::{TopicSettings, set_partitioner};
 use super::broker::{BrokerClient, BrokerReply, FailedRequest};

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::{DescribeTransactionalId, ask};
-use hcube_broker::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, TransactionalIdState};
-use hcube_broker::transaction::{
-    ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionalId,
-};
-use hcube_core::access::{AccessAction, Resource};
 use hcube_core::feature;
 use hcube_core::ids::{Slot, Vertex};
-use hcube_core::meta::settings::TRANSACTIONAL;
-use hcube_core::meta::{StoredSettings, Topic};
+use hcube_core::setting_names::TRANSACTIONAL;
 use hcube_core::topic::{KAFKA_GROUPS, Name, slot_of};
+use hcube_metadata::access::{AccessAction, Resource};
+use hcube_metadata::{StoredSettings, Topic};
+use hcube_protocol::request::{DescribeTransactionalId, ask};
+use hcube_protocol::slot::{CoordinatedTransaction, OpenTransaction, ProducerView, TransactionalIdState};
+use hcube_protocol::transaction::{
+    ID_BYTES_MAX, Participant, ProducerEpoch, TransactionAnswer, TransactionChange, TransactionalId,
+};
 
 use super::access::caller::{Caller, PUBLISH};
 use super::broker::{BrokerClient, BrokerReply, topic_ref};

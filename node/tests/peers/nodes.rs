@@ -9,18 +9,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use hcube_broker::start;
+use hcube_core::feature;
+use hcube_core::ids::{ClusterId, Incarnation, NodeId};
+use hcube_core::topic::slot_of;
+use hcube_log::disk::LockError;
+use hcube_metadata::{Change, Changed, Meta};
+use hcube_node::{BootstrapError, BootstrapParams, Config, EngineError, Handle, Node, NodeStartError};
+use hcube_protocol::request::{Pull, StartPosition, TopicRef};
+use hcube_protocol::{Error, Request};
+
 use cluster::{
     NodeCluster, REQUEST_TIMEOUT_MS, TIMEOUT, change, contents, create, eventually, publish, refused_links,
     settled,
 };
-use hcube_broker::request::{Pull, StartPosition, TopicRef};
-use hcube_broker::{Error, Request, start};
-use hcube_core::feature;
-use hcube_core::ids::{ClusterId, Incarnation, NodeId};
-use hcube_core::meta::{Change, Changed, Meta};
-use hcube_core::topic::slot_of;
-use hcube_log::disk::LockError;
-use hcube_node::{BootstrapError, BootstrapParams, Config, EngineError, Handle, Node, NodeStartError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_readable_on_every_peer_and_survive_a_full_restart() {

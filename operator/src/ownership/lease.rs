@@ -8,7 +8,7 @@ use crate::context::Context;
 
 /// Whether a replica of `operator` holds the Lease. `operator` has the form `namespace/lease`, as in `status.operator`.
 /// Returns `None` if the Lease cannot be read.
-pub(super) async fn is_held(context: &Context, operator: &str) -> Option<bool> {
+pub(super) async fn is_current(context: &Context, operator: &str) -> Option<bool> {
     let (namespace, name) = operator.split_once('/')?;
     match Api::<Lease>::namespaced(context.client.clone(), namespace).get_opt(name).await {
         Ok(lease) => Some(lease.is_some_and(|lease| is_active(&lease, Timestamp::now()))),
@@ -39,9 +39,9 @@ mod tests {
         let lease =
             |spec: Value| serde_json::from_value::<Lease>(json!({"metadata": {}, "spec": spec})).unwrap();
         let renewed = "2026-01-01T00:00:10.000000Z";
-        let held = lease(json!({"holderIdentity": "a", "leaseDurationSeconds": 15, "renewTime": renewed}));
-        assert!(is_active(&held, at("2026-01-01T00:00:20Z")));
-        assert!(!is_active(&held, at("2026-01-01T00:00:26Z")));
+        let current = lease(json!({"holderIdentity": "a", "leaseDurationSeconds": 15, "renewTime": renewed}));
+        assert!(is_active(&current, at("2026-01-01T00:00:20Z")));
+        assert!(!is_active(&current, at("2026-01-01T00:00:26Z")));
         let released = lease(json!({"leaseDurationSeconds": 15, "renewTime": renewed}));
         assert!(!is_active(&released, at("2026-01-01T00:00:11Z")));
     }

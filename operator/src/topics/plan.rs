@@ -5,7 +5,7 @@ use hcube_api::topics::{
     RetentionPolicy, TopicDescription, TopicDetails, TopicPatch,
 };
 use hcube_core::ids::ClusterId;
-use hcube_core::meta::settings::{
+use hcube_core::setting_names::{
     CLEANUP_POLICY, DIRTY_RATIO, LAG_MAX, LAG_MIN, TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
 use hcube_crd::{ByteAmount, HypercubeTopicSpec};

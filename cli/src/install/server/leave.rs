@@ -11,7 +11,7 @@ use hcube_api::cluster::MemberState;
 use hcube_cli_common::output::Output;
 use hcube_cli_common::progress::Progress;
 use hcube_core::limits::REPLICATION_DEFAULT;
-use hcube_core::placement::effective_replication;
+use hcube_metadata::placement::effective_replication;
 
 use super::address::{ServerAddress, server_name};
 use super::files::{SETTINGS, clear_data};

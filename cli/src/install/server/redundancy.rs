@@ -1,6 +1,6 @@
 //! What the failure of a server means.
 
-use hcube_core::placement::effective_replication;
+use hcube_metadata::placement::effective_replication;
 
 /// Describes what happens when a server fails, and how to improve it.
 pub fn describe(servers: usize, replication: u8) -> String {

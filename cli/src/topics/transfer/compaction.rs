@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use hcube_api::topics::{CompactionMode, Partitioner, TopicDetails, TopicPatch};
 use hcube_cli_common::output::Output;
 use hcube_client::{Client, Error, Name};
-use hcube_core::meta::TypedSettings;
-use hcube_core::meta::settings::CLEANUP_POLICY;
+use hcube_core::setting_names::CLEANUP_POLICY;
+use hcube_metadata::TypedSettings;
 
 /// Whether a topic is compacted, or was.
 pub fn was_compacted(details: &TopicDetails) -> bool {

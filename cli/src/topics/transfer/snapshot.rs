@@ -11,8 +11,8 @@ use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, Start};
 use hcube_api::topics::TopicDetails;
 use hcube_client::{Client, Name};
-use hcube_core::meta::TypedSettings;
 use hcube_input::ExactMessage;
+use hcube_metadata::TypedSettings;
 use tokio::time::{Instant, sleep};
 
 use super::ReadPartition;

@@ -133,7 +133,9 @@ async fn refuse_transactions(client: &Client, topics: &[SourceTopic]) -> anyhow:
         Err(error) if error.code() == Some(Code::NotFound) => return Ok(()),
         list => list?.transactions,
     };
-    names.retain(|name| open.iter().flat_map(|open| &open.topics).any(|held| held.topic.as_str() == *name));
+    names.retain(|name| {
+        open.iter().flat_map(|open| &open.topics).any(|written| written.topic.as_str() == *name)
+    });
     if !names.is_empty() {
         bail!(
             "transactions are open in {}, and peers of an earlier version cannot send the messages behind them; stop the producers in \

@@ -1,194 +1,212 @@
 //! The operations of both ports.
 
-/// Operation of an endpoint. The server has one handler for each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum OperationId {
-    /// `GET /v1/topics`
-    ListTopics,
-    /// `PUT /v1/topics/{topic}`
-    CreateTopic,
-    /// `GET /v1/topics/{topic}`
-    DescribeTopic,
-    /// `PATCH /v1/topics/{topic}`
-    AlterTopic,
-    /// `GET /v1/topics/{topic}/size`
-    MeasureTopic,
-    /// `POST /v1/topics/{topic}/purge`
-    PurgeTopic,
-    /// `DELETE /v1/topics/{topic}`
-    DeleteTopic,
-    /// `POST /v1/topics/{topic}/messages`
-    Publish,
-    /// `GET /v1/publish`, see [`crate::stream`].
-    PublishStream,
-    /// `GET /v1/topics/{topic}/messages`, or a subscription, depending on `Accept`.
-    Pull,
-    /// `POST /v1/publishers`
-    RegisterPublisher,
-    /// `DELETE /v1/publishers/{publisher}`
-    RemovePublisher,
-    /// `GET /v1/topics/{topic}/groups`
-    ListGroups,
-    /// `PUT /v1/topics/{topic}/groups/{group}`
-    PutGroup,
-    /// `GET /v1/topics/{topic}/groups/{group}`
-    DescribeGroup,
-    /// `DELETE /v1/topics/{topic}/groups/{group}`
-    DeleteGroup,
-    /// `POST /v1/topics/{topic}/groups/{group}/pull`
-    PullGroup,
-    /// `POST /v1/topics/{topic}/groups/{group}/acks`
-    AcknowledgeGroup,
-    /// `GET /v1/topics/{topic}/groups/{group}/deliveries`
-    ListDeliveries,
-    /// `GET /v1/topics/{topic}/groups/{group}/dead`
-    ListDead,
-    /// `POST /v1/topics/{topic}/groups/{group}/dead/retry`
-    RetryDead,
-    /// `POST /v1/topics/{topic}/groups/{group}/dead/discard`
-    DiscardDead,
-    /// `POST /v1/topics/{topic}/groups/{group}/reset`
-    ResetGroup,
-    /// `GET /v1/kafka-groups`
-    ListKafkaGroups,
-    /// `GET /v1/topics/{topic}/kafka-groups/{group}`
-    DescribeKafkaGroup,
-    /// `POST /v1/topics/{topic}/kafka-groups/{group}/reset`
-    ResetKafkaGroup,
-    /// `DELETE /v1/topics/{topic}/kafka-groups/{group}`
-    DeleteKafkaGroup,
-    /// `GET /v1/kafka-commits`
-    ListKafkaCommits,
-    /// `POST /v1/topics/{topic}/kafka-commits`
-    StoreKafkaCommits,
-    /// `GET /v1/topics/{topic}/keys`
-    ListKeys,
-    /// `GET /v1/topics/{topic}/keys/{key}`
-    GetKey,
-    /// `PUT /v1/topics/{topic}/keys/{key}`
-    SetKey,
-    /// `DELETE /v1/topics/{topic}/keys/{key}`
-    DeleteKey,
-    /// `POST /v1/publish`
-    PublishAtomically,
-    /// `GET /v1/transactions`
-    ListTransactions,
-    /// `POST /v1/transactions/abort`
-    AbortTransaction,
-    /// `POST /v1/cut`
-    TakeCut,
-    /// `GET /v1/cluster`
-    DescribeCluster,
-    /// `GET /v1/cluster/route/{topic}`
-    FindRoute,
-    /// `GET /v1/cluster/disks`
-    ListDisks,
-    /// `GET /v1/cluster/health`
-    AssessHealth,
-    /// `GET /v1/cluster/load`
-    MeasureLoad,
-    /// `GET /v1/cluster/plan`
-    PlanCluster,
-    /// `GET /v1/access` on the client port
-    CheckAccess,
-    /// `GET /v1/access/status`
-    DescribeAccess,
-    /// `GET /v1/access/users` on the client port
-    ListUsers,
-    /// `POST /v1/oauth/token`
-    ExchangeToken,
-    /// `GET /healthz`
-    Health,
-    /// `GET /readyz`
-    Ready,
-    /// `GET /metrics`
-    Metrics,
-    /// `GET /openapi.json`
-    OpenApi,
-    /// `POST /v1/bootstrap`
-    Bootstrap,
-    /// `GET /v1/identity`
-    Identity,
-    /// `POST /v1/join`
-    Join,
-    /// `GET /v1/members`
-    ListMembers,
-    /// `POST /v1/members`
-    AddMember,
-    /// `POST /v1/members/{node_id}/drain`
-    DrainMember,
-    /// `POST /v1/members/{node_id}/cancel-drain`
-    CancelDrain,
-    /// `DELETE /v1/members/{node_id}`
-    RemoveMember,
-    /// `PATCH /v1/cluster`
-    AlterCluster,
-    /// `POST /v1/unsafe-recover`
-    UnsafeRecover,
-    /// `PUT /v1/topics/{topic}/read-replicas`
-    SetReadReplicas,
+/// Declares each operation together with its label.
+macro_rules! operations {
+    ($($(#[$doc:meta])* $name:ident = $label:literal,)*) => {
+        /// Operation of an endpoint. The server has one handler for each.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum OperationId {
+            $($(#[$doc])* $name,)*
+        }
 
+        impl OperationId {
+            /// The value of the label `operation` in metrics.
+            #[must_use]
+            pub fn label(self) -> &'static str {
+                match self {
+                    $(Self::$name => $label,)*
+                }
+            }
+        }
+    };
+}
+
+operations! {
+    /// `GET /v1/topics`
+    ListTopics = "list-topics",
+    /// `PUT /v1/topics/{topic}`
+    CreateTopic = "create-topic",
+    /// `GET /v1/topics/{topic}`
+    DescribeTopic = "describe-topic",
+    /// `PATCH /v1/topics/{topic}`
+    AlterTopic = "alter-topic",
+    /// `GET /v1/topics/{topic}/size`
+    MeasureTopic = "measure-topic",
+    /// `POST /v1/topics/{topic}/purge`
+    PurgeTopic = "purge-topic",
+    /// `DELETE /v1/topics/{topic}`
+    DeleteTopic = "delete-topic",
+    /// `POST /v1/topics/{topic}/messages`
+    Publish = "publish",
+    /// `GET /v1/publish`, see [`crate::stream`].
+    PublishStream = "open-publish-stream",
+    /// `GET /v1/topics/{topic}/messages`, or a subscription, depending on `Accept`.
+    Pull = "pull",
+    /// `POST /v1/publishers`
+    RegisterPublisher = "register-publisher",
+    /// `DELETE /v1/publishers/{publisher}`
+    RemovePublisher = "remove-publisher",
+    /// `GET /v1/topics/{topic}/groups`
+    ListGroups = "list-groups",
+    /// `PUT /v1/topics/{topic}/groups/{group}`
+    PutGroup = "put-group",
+    /// `GET /v1/topics/{topic}/groups/{group}`
+    DescribeGroup = "describe-group",
+    /// `DELETE /v1/topics/{topic}/groups/{group}`
+    DeleteGroup = "delete-group",
+    /// `POST /v1/topics/{topic}/groups/{group}/pull`
+    PullGroup = "pull-group",
+    /// `POST /v1/topics/{topic}/groups/{group}/acks`
+    AcknowledgeGroup = "acknowledge",
+    /// `GET /v1/topics/{topic}/groups/{group}/deliveries`
+    ListDeliveries = "list-deliveries",
+    /// `GET /v1/topics/{topic}/groups/{group}/dead`
+    ListDead = "list-dead",
+    /// `POST /v1/topics/{topic}/groups/{group}/dead/retry`
+    RetryDead = "retry-dead",
+    /// `POST /v1/topics/{topic}/groups/{group}/dead/discard`
+    DiscardDead = "discard-dead",
+    /// `POST /v1/topics/{topic}/groups/{group}/reset`
+    ResetGroup = "reset-group",
+    /// `GET /v1/kafka-groups`
+    ListKafkaGroups = "list-kafka-groups",
+    /// `GET /v1/topics/{topic}/kafka-groups/{group}`
+    DescribeKafkaGroup = "describe-kafka-group",
+    /// `POST /v1/topics/{topic}/kafka-groups/{group}/reset`
+    ResetKafkaGroup = "reset-kafka-group",
+    /// `DELETE /v1/topics/{topic}/kafka-groups/{group}`
+    DeleteKafkaGroup = "delete-kafka-group",
+    /// `GET /v1/kafka-commits`
+    ListKafkaCommits = "list-kafka-commits",
+    /// `POST /v1/topics/{topic}/kafka-commits`
+    StoreKafkaCommits = "store-kafka-commits",
+    /// `GET /v1/topics/{topic}/keys`
+    ListKeys = "list-keys",
+    /// `GET /v1/topics/{topic}/keys/{key}`
+    GetKey = "get-key",
+    /// `PUT /v1/topics/{topic}/keys/{key}`
+    SetKey = "set-key",
+    /// `DELETE /v1/topics/{topic}/keys/{key}`
+    DeleteKey = "delete-key",
+    /// `POST /v1/publish`
+    PublishAtomically = "publish-atomic",
+    /// `GET /v1/transactions`
+    ListTransactions = "list-transactions",
+    /// `POST /v1/transactions/abort`
+    AbortTransaction = "abort-transaction",
+    /// `POST /v1/cut`
+    TakeCut = "take-cut",
+    /// `GET /v1/cluster`
+    DescribeCluster = "describe-cluster",
+    /// `GET /v1/cluster/route/{topic}`
+    FindRoute = "find-route",
+    /// `GET /v1/cluster/disks`
+    ListDisks = "list-disks",
+    /// `GET /v1/cluster/health`
+    AssessHealth = "assess-health",
+    /// `GET /v1/cluster/load`
+    MeasureLoad = "measure-load",
+    /// `GET /v1/cluster/plan`
+    PlanCluster = "plan-cluster",
+    /// `GET /v1/access` on the client port
+    CheckAccess = "check-access",
+    /// `GET /v1/access/status`
+    DescribeAccess = "describe-access",
+    /// `GET /v1/access/users` on the client port
+    ListUsers = "list-users",
+    /// `POST /v1/oauth/token`
+    ExchangeToken = "exchange-token",
+    /// `GET /healthz`
+    Health = "health",
+    /// `GET /readyz`
+    Ready = "ready",
+    /// `GET /metrics`
+    Metrics = "metrics",
+    /// `GET /openapi.json`
+    OpenApi = "open-api",
+    /// `POST /v1/bootstrap`
+    Bootstrap = "bootstrap",
+    /// `GET /v1/identity`
+    Identity = "identity",
+    /// `POST /v1/join`
+    Join = "join",
+    /// `GET /v1/members`
+    ListMembers = "list-members",
+    /// `POST /v1/members`
+    AddMember = "add-member",
+    /// `POST /v1/members/{node_id}/drain`
+    DrainMember = "drain-member",
+    /// `POST /v1/members/{node_id}/cancel-drain`
+    CancelDrain = "cancel-drain",
+    /// `DELETE /v1/members/{node_id}`
+    RemoveMember = "remove-member",
+    /// `PATCH /v1/cluster`
+    AlterCluster = "alter-cluster",
+    /// `POST /v1/unsafe-recover`
+    UnsafeRecover = "unsafe-recover",
+    /// `PUT /v1/topics/{topic}/read-replicas`
+    SetReadReplicas = "set-read-replicas",
     /// `GET /v1/balancing`
-    DescribeBalancing,
+    DescribeBalancing = "describe-balancing",
     /// `PUT /v1/balancing`
-    SetBalancing,
+    SetBalancing = "set-balancing",
     /// `GET /v1/access` on the administration port
-    ListAccess,
+    ListAccess = "list-access",
     /// `PUT /v1/access`
-    SetAccessPolicy,
+    SetAccessPolicy = "set-access-policy",
     /// `PUT /v1/access/tokens/{token}`
-    PutToken,
+    PutToken = "put-token",
     /// `DELETE /v1/access/tokens/{token}`
-    RemoveToken,
+    RemoveToken = "remove-token",
     /// `POST /v1/access/tokens/{token}/renew`
-    RenewToken,
+    RenewToken = "renew-token",
     /// `POST /v1/access/tokens/{token}/retire`
-    RetireSecrets,
+    RetireSecrets = "retire-secrets",
     /// `GET /v1/access/users` on the administration port
-    ListAccounts,
+    ListAccounts = "list-accounts",
     /// `POST /v1/access/password`
-    SetPassword,
+    SetPassword = "set-password",
     /// `POST /v1/access/block`
-    Block,
+    Block = "block",
     /// `POST /v1/access/unblock`
-    Unblock,
+    Unblock = "unblock",
     /// `GET /v1/peer/connections`
-    ListConnections,
+    ListConnections = "list-connections",
     /// `GET /v1/peer/settings`
-    DescribeSettings,
+    DescribeSettings = "describe-settings",
     /// `GET /v1/scrub`
-    DescribeScrub,
+    DescribeScrub = "describe-scrub",
     /// `POST /v1/scrub`
-    StartScrub,
+    StartScrub = "start-scrub",
     /// `POST /v1/topics/{topic}/skip-lost`
-    SkipLost,
+    SkipLost = "skip-lost",
     /// `GET /v1/archive` on the client port
-    DescribeArchive,
+    DescribeArchive = "describe-archive",
     /// `GET /v1/archive` on the administration port
-    InspectArchive,
+    InspectArchive = "inspect-archive",
     /// `PUT /v1/archive`
-    EnableArchive,
+    EnableArchive = "enable-archive",
     /// `POST /v1/archive/check`
-    CheckArchive,
+    CheckArchive = "check-archive",
     /// `POST /v1/archive/disable`
-    DisableArchive,
+    DisableArchive = "disable-archive",
     /// `POST /v1/archive/checkpoint`
-    RequestCheckpoint,
+    RequestCheckpoint = "request-checkpoint",
     /// `POST /v1/archive/resume`
-    ResumeArchive,
+    ResumeArchive = "resume-archive",
     /// `POST /v1/restore`
-    Restore,
+    Restore = "restore",
     /// `PATCH /v1/topics/{topic}/groups/{group}`
-    AlterGroup,
+    AlterGroup = "alter-group",
     /// `PATCH /v1/access/tokens/{token}`
-    AlterToken,
+    AlterToken = "alter-token",
     /// `PATCH /v1/access/quotas`
-    AlterQuotas,
+    AlterQuotas = "alter-quotas",
     /// `POST /v1/access/acls`
-    CreateAcls,
+    CreateAcls = "create-acls",
     /// `POST /v1/access/acls/delete`
-    DeleteAcls,
+    DeleteAcls = "delete-acls",
 }
 
 impl OperationId {
@@ -196,105 +214,6 @@ impl OperationId {
     #[must_use]
     pub fn is_public(self) -> bool {
         matches!(self, Self::Health | Self::Ready | Self::Metrics | Self::OpenApi)
-    }
-
-    /// The value of the label `operation` in metrics.
-    #[must_use]
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::ListTopics => "list-topics",
-            Self::CreateTopic => "create-topic",
-            Self::DescribeTopic => "describe-topic",
-            Self::AlterTopic => "alter-topic",
-            Self::MeasureTopic => "measure-topic",
-            Self::PurgeTopic => "purge-topic",
-            Self::DeleteTopic => "delete-topic",
-            Self::Publish => "publish",
-            Self::PublishStream => "open-publish-stream",
-            Self::Pull => "pull",
-            Self::RegisterPublisher => "register-publisher",
-            Self::RemovePublisher => "remove-publisher",
-            Self::ListGroups => "list-groups",
-            Self::PutGroup => "put-group",
-            Self::DescribeGroup => "describe-group",
-            Self::DeleteGroup => "delete-group",
-            Self::PullGroup => "pull-group",
-            Self::AcknowledgeGroup => "acknowledge",
-            Self::ListDeliveries => "list-deliveries",
-            Self::ListDead => "list-dead",
-            Self::RetryDead => "retry-dead",
-            Self::DiscardDead => "discard-dead",
-            Self::ResetGroup => "reset-group",
-            Self::ListKafkaGroups => "list-kafka-groups",
-            Self::DescribeKafkaGroup => "describe-kafka-group",
-            Self::ResetKafkaGroup => "reset-kafka-group",
-            Self::DeleteKafkaGroup => "delete-kafka-group",
-            Self::PublishAtomically => "publish-atomic",
-            Self::ListTransactions => "list-transactions",
-            Self::AbortTransaction => "abort-transaction",
-            Self::TakeCut => "take-cut",
-            Self::ListKeys => "list-keys",
-            Self::GetKey => "get-key",
-            Self::SetKey => "set-key",
-            Self::DeleteKey => "delete-key",
-            Self::ListKafkaCommits => "list-kafka-commits",
-            Self::StoreKafkaCommits => "store-kafka-commits",
-            Self::DescribeCluster => "describe-cluster",
-            Self::FindRoute => "find-route",
-            Self::ListDisks => "list-disks",
-            Self::AssessHealth => "assess-health",
-            Self::PlanCluster => "plan-cluster",
-            Self::ListConnections => "list-connections",
-            Self::DescribeSettings => "describe-settings",
-            Self::Health => "health",
-            Self::Ready => "ready",
-            Self::Metrics => "metrics",
-            Self::OpenApi => "open-api",
-            Self::Bootstrap => "bootstrap",
-            Self::Identity => "identity",
-            Self::Join => "join",
-            Self::ListMembers => "list-members",
-            Self::AddMember => "add-member",
-            Self::DrainMember => "drain-member",
-            Self::CancelDrain => "cancel-drain",
-            Self::RemoveMember => "remove-member",
-            Self::AlterCluster => "alter-cluster",
-            Self::UnsafeRecover => "unsafe-recover",
-            Self::DescribeScrub => "describe-scrub",
-            Self::StartScrub => "start-scrub",
-            Self::SkipLost => "skip-lost",
-            Self::DescribeArchive => "describe-archive",
-            Self::InspectArchive => "inspect-archive",
-            Self::EnableArchive => "enable-archive",
-            Self::CheckArchive => "check-archive",
-            Self::DisableArchive => "disable-archive",
-            Self::RequestCheckpoint => "request-checkpoint",
-            Self::ResumeArchive => "resume-archive",
-            Self::Restore => "restore",
-            Self::SetReadReplicas => "set-read-replicas",
-            Self::ExchangeToken => "exchange-token",
-            Self::CheckAccess => "check-access",
-            Self::ListAccess => "list-access",
-            Self::SetAccessPolicy => "set-access-policy",
-            Self::PutToken => "put-token",
-            Self::RemoveToken => "remove-token",
-            Self::DescribeAccess => "describe-access",
-            Self::ListUsers => "list-users",
-            Self::ListAccounts => "list-accounts",
-            Self::RenewToken => "renew-token",
-            Self::RetireSecrets => "retire-secrets",
-            Self::SetPassword => "set-password",
-            Self::Block => "block",
-            Self::Unblock => "unblock",
-            Self::MeasureLoad => "measure-load",
-            Self::DescribeBalancing => "describe-balancing",
-            Self::SetBalancing => "set-balancing",
-            Self::AlterGroup => "alter-group",
-            Self::AlterToken => "alter-token",
-            Self::AlterQuotas => "alter-quotas",
-            Self::CreateAcls => "create-acls",
-            Self::DeleteAcls => "delete-acls",
-        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! Reads the states of the shards in a complete checkpoint.
 
-use hcube_broker::PartitionId;
-use hcube_broker::slot::SlotStateMachine;
-use hcube_core::archive::ArchiveProblem;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::Meta;
 use hcube_core::topic::{KAFKA_GROUPS, slot_of};
+use hcube_metadata::Meta;
+use hcube_metadata::archive::ArchiveProblem;
+use hcube_protocol::PartitionId;
+use hcube_protocol::slot::SlotStateMachine;
 
 use crate::catalog::ShardCatalog;
 use crate::checkpoint::Checkpoint;

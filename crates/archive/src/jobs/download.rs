@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_broker::PartitionId;
-use hcube_broker::slot::{Chunk, ChunkLocation, PartitionState};
-use hcube_broker::start::founder_ops;
-use hcube_core::archive::{ArchiveCause, ArchiveProblem, RestoreSource};
 use hcube_core::ids::NodeId;
-use hcube_core::meta::Meta;
 use hcube_core::record::{greatest_timestamp_ms, messages_count};
 use hcube_log::disk::Disk;
 use hcube_log::sorted::{self, Row, SortedWriter};
 use hcube_log::{Base, Op, SortedFileId, SortedFileMeta};
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem, RestoreSource};
+use hcube_protocol::PartitionId;
+use hcube_protocol::genesis::founder_ops;
+use hcube_protocol::slot::{Chunk, ChunkLocation, PartitionState};
 
 use super::contents::{ArchivedSlot, LANES, WINDOWS, has_partition};
 use super::holes::SlotHoles;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::PartitionId;
-use hcube_broker::slot::{PartitionState, SlotStateMachine};
 use hcube_core::record::Batch;
 use hcube_log::sorted::Row;
+use hcube_protocol::PartitionId;
+use hcube_protocol::slot::{PartitionState, SlotStateMachine};
 
 use crate::checkpoint::{MissingOffsets, RestoreGaps};
 use crate::manifest::IndexedExtent;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_core::archive::{ArchiveProblem, ArchiveSummary, RestorePoint};
 use hcube_core::ids::{ClusterId, ShardId};
-use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveProblem, ArchiveSummary, RestorePoint};
 
 use super::contents::{ArchivedSlot, LANES, manifest, metadata, with_partitions};
 use super::records::{RecordsCheck, check_records, is_counted};

@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
-use hcube_core::archive::{
-    ArchiveCause, ArchiveLocation, ArchiveSettings, ArchiveState, RestorePoint, RestoreSource,
-};
 use hcube_core::feature;
 use hcube_core::ids::ClusterId;
-use hcube_core::meta::{Founder, GenesisError, Meta, genesis};
+use hcube_core::meta::Founder;
 use hcube_core::topic::{KAFKA_GROUPS, Name};
+use hcube_metadata::archive::{
+    ArchiveCause, ArchiveLocation, ArchiveSettings, ArchiveState, RestorePoint, RestoreSource,
+};
+use hcube_metadata::{GenesisError, Meta, genesis};
 
 use super::selection::{RestoreSelector, SelectedShards};
 use super::takeover;

@@ -1,12 +1,12 @@
 //! Reads all records of a slot, and finds the offsets that are lost.
 
 use futures_util::TryStreamExt as _;
-use hcube_core::archive::ArchiveProblem;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::record::Batch;
 use hcube_core::topic::KAFKA_GROUPS;
 use hcube_log::sorted::Row;
+use hcube_metadata::archive::ArchiveProblem;
+use hcube_metadata::{Meta, Topic};
 
 use super::contents::{ArchivedSlot, WINDOWS, partition_name};
 use crate::checkpoint::MissingOffsets;

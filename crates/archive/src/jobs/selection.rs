@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ShardId, TopicId};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
 
 use super::contents::{
     ArchivedSlot, LANES, has_partition, manifest, metadata, partitions_in, with_partitions,
@@ -65,7 +65,9 @@ impl RestoreSelector<'_> {
         read: impl AsyncFn(ObjectPart) -> Result<T>,
     ) -> Result<Option<(Checkpoint, T)>> {
         for _ in 0..EARLIER_MAX {
+            // The archive has no earlier checkpoint.
             let Some(checkpoint) = self.head.before(self.bucket, damaged.object.number).await? else { break };
+            // The earlier checkpoint lacks this part.
             let Some(part) = part_of(&checkpoint) else { break };
             match split_damage(read(part).await)? {
                 Ok(content) => return Ok(Some((checkpoint, content))),

@@ -1,6 +1,6 @@
 //! What a restore checks before its hypercube may continue the archive.
 
-use hcube_core::archive::ArchiveCause;
+use hcube_metadata::archive::ArchiveCause;
 
 use crate::chain;
 use crate::head::ChainHead;

@@ -1,7 +1,7 @@
 //! Changes the archive's state in the metadata.
 
-use hcube_broker::Error;
-use hcube_core::archive::{ArchiveCause, ArchiveChange};
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange};
+use hcube_protocol::Error;
 
 use crate::tasks::{Result, TaskIo};
 

@@ -1,8 +1,8 @@
 //! The commands of an administrator.
 
 use futures_util::future::try_join_all;
-use hcube_broker::archive::{ArchiveCommand, ArchiveOutcome};
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveState, RestorePoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, ArchiveState, RestorePoint};
+use hcube_protocol::archive::{ArchiveCommand, ArchiveOutcome};
 
 use super::change::change;
 use crate::chain;

@@ -1,7 +1,7 @@
 //! Ends a fence that the store has caused: the last checkpoint was missing or wrong for a while, and is back.
 
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveState};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveState};
 
 use super::change::change;
 use crate::chain;
@@ -17,6 +17,7 @@ pub(crate) async fn watch(bucket: ArchiveBucket) {
     io.meta().archive.failure.iter().for_each(|fence| io.warn(fence.to_string()));
     loop {
         let state = io.meta().archive.clone();
+        // The archive was disabled.
         let Some(settings) = &state.settings else { return };
         io.sleep(settings.interval_ms.min(PAUSE_MS_MAX)).await;
         if is_own_end(&bucket, &state).await == Ok(true) && !failpoints::is_enabled(Failpoint::FenceStays) {

@@ -5,9 +5,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_core::archive::{ArchiveCause, ArchiveChange, ArchiveProblem};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
+use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveProblem};
 
 use super::change::change;
 use crate::catalog::ShardCatalog;

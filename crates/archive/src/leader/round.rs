@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use hcube_core::archive::{ArchiveCause, ArchiveProblem, ArchiveSettings, ArchiveState, RestorePoint};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem, ArchiveSettings, ArchiveState, RestorePoint};
 
 use super::barrier::{BarrierResult, barrier};
 use super::findings::StoreFindings;
@@ -88,9 +88,9 @@ impl<'r> CheckpointRound<'r> {
     /// Returns why the checkpoint is incomplete. Fails if it would keep no progress either.
     pub async fn run(&mut self, is_retry: bool) -> Result<Option<ArchiveProblem>> {
         let io = &self.bucket.io;
-        let cut = barrier(io, self.next.id, is_retry).await;
+        let tip = barrier(io, self.next.id, is_retry).await;
         let mut orders: BTreeMap<NodeId, BTreeMap<_, _>> = BTreeMap::new();
-        for (shard, (node, _)) in &cut.cuts {
+        for (shard, (node, _)) in &tip.tips {
             orders
                 .entry(*node)
                 .or_default()
@@ -117,7 +117,7 @@ impl<'r> CheckpointRound<'r> {
         self.replaced
             .retain(|shard, _| matches!(reports.get(shard), Some(Ok(UploadedShard { gap: None, .. }))));
         let has_progress = reports.values().flatten().any(|report| report.state_bytes > 0);
-        let mut gap = self.assemble(&cut, reports);
+        let mut gap = self.assemble(&tip, reports);
         let is_awaited = self.next.newest.is_none_or(|newest| newest.number < self.state.requested);
         if gap.is_none() && is_awaited && self.next.number >= self.state.requested && self.state.requested > 0
         {
@@ -177,16 +177,16 @@ impl<'r> CheckpointRound<'r> {
         let meta = self.bucket.io.meta();
         let next = &mut self.next;
         let mut gaps = Vec::new();
-        let mut has_held = barrier.has_held;
+        let mut is_intact = barrier.is_intact;
         let mut state_bytes = 0;
         for (shard, _) in meta.shards() {
             match reports.remove(&shard).unwrap_or_else(|| Err(without_leader(shard))) {
                 Ok(report @ UploadedShard { entry, .. }) => {
-                    // A late copy of the request may have cut the log again.
-                    has_held &= barrier
-                        .cuts
+                    // A late copy of the request may have taken a later tip.
+                    is_intact &= barrier
+                        .tips
                         .get(&shard)
-                        .is_some_and(|(_, cut)| (cut.term, cut.index) == (entry.term, entry.index));
+                        .is_some_and(|(_, tip)| (tip.term, tip.index) == (entry.term, entry.index));
                     next.shards.insert(shard, entry);
                     next.rules = (shard == ShardId::META).then_some(entry.manifest).or(next.rules);
                     next.index_max = next.index_max.max(entry.index).max(entry.term);
@@ -197,7 +197,7 @@ impl<'r> CheckpointRound<'r> {
                 Err(problem) => gaps.push(problem),
             }
         }
-        if !has_held && gaps.is_empty() {
+        if !is_intact && gaps.is_empty() {
             gaps.push(
                 ArchiveCause::Incomplete
                     .with("a peer responds too slowly for a consistent checkpoint; check `hcube doctor`"),

@@ -25,6 +25,7 @@ pub(super) async fn run(bucket: &ArchiveBucket, findings: &StoreFindings) {
     while !failpoints::is_enabled(Failpoint::ArchiveNotScrubbed) {
         io.sleep(shard_ms.min(PAUSE_MS_MAX)).await;
         let state = io.meta().archive.clone();
+        // There is no readable checkpoint yet.
         let Ok(last) = Checkpoint::last_of(&state) else { continue };
         let before = findings.scrubbed.get().or(last.scrubbed);
         let (shard, since_ms) =
@@ -64,6 +65,7 @@ async fn scrub(
     let listed = listed(bucket, shard).await?;
     let mut read = BTreeSet::new();
     for checkpoint in checkpoints {
+        // The checkpoint lacks this shard.
         let Some(entry) = checkpoint.shards.get(&shard) else { continue };
         let (found, catalog) = check_manifest(bucket, shard, entry.manifest, &listed).await?;
         let mut extents: Vec<_> = catalog.map(|catalog| catalog.extents().collect()).unwrap_or_default();

@@ -7,9 +7,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hcube_core::archive::{ArchiveProblem, RestorePoint};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_metadata::archive::{ArchiveProblem, RestorePoint};
 
 use super::findings::StoreFindings;
 use super::presence::{check_chain, listed};

@@ -4,28 +4,29 @@ use std::collections::BTreeMap;
 use std::task::Poll;
 
 use bytes::Bytes;
-use hcube_broker::Now;
-use hcube_broker::command::SlotCommand;
-use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::SlotStateMachine;
-use hcube_core::archive::{ArchiveLocation, RestorePoint};
 use hcube_core::ids::{ClusterId, Incarnation, ShardId, TopicId, Vertex};
-use hcube_core::meta::{Founder, Meta, MetaCommand, Topic, genesis};
+use hcube_core::meta::Founder;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_log::sorted::Row;
+use hcube_metadata::archive::{ArchiveLocation, RestorePoint};
+use hcube_metadata::{Meta, MetaCommand, Topic, genesis};
+use hcube_protocol::Now;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::SlotStateMachine;
 
 use crate::catalog::ShardCatalog;
-use crate::chain;
 use crate::head::ChainHead;
 use crate::leader::sweep::sweep;
 use crate::manifest::CopyKey;
 use crate::rows::parse_row;
 use crate::tasks::Result;
-use crate::upload::copy::cut;
+use crate::upload::copy::trim;
 use crate::upload::repack::repack;
 use crate::writer::ObjectWriter;
 use crate::{
-    ArchiveJob, Config, JobProgress, ShardEntry, StoreAnswer, StoreError, StoreOperation, StoreResult, jobs,
+    ArchiveJob, Config, JobProgress, ShardEntry, StoreAnswer, StoreError, StoreOperation, StoreResult, chain,
+    jobs,
 };
 
 pub(super) const SLOT: ShardId = ShardId(1);
@@ -168,7 +169,7 @@ impl TestArchive {
                 writer.push_row(&mut copy.extents, &row, 0).await?;
             }
             for (id, state) in slot.partitions() {
-                cut(
+                trim(
                     catalog.copies.get_mut(&CopyKey::first(id)).unwrap(),
                     state.log_start(),
                     state.next_offset(),

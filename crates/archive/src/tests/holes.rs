@@ -1,9 +1,9 @@
 //! Restores that go around damage.
 
-use hcube_broker::slot::SlotStateMachine;
 use hcube_core::ids::TopicId;
 use hcube_log::Op;
 use hcube_log::disk::faulty::FaultyDisk;
+use hcube_protocol::slot::SlotStateMachine;
 
 use super::fixture::{SLOT, TestArchive, location};
 use super::{download, order, reading};

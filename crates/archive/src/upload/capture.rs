@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use hcube_broker::archive::{
-    ArchiveOutput, CaptureOrder, CapturedRecords, CapturedState, PeerResult, RoundStep, ShardCut,
-};
-use hcube_broker::{Error, PartitionId};
-use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
+use hcube_protocol::archive::{
+    ArchiveOutput, CaptureOrder, CapturedRecords, CapturedState, PeerResult, RoundStep, ShardTip,
+};
+use hcube_protocol::{Error, PartitionId};
 
 use crate::tasks::{Result, TaskIo};
 use crate::work::step;
@@ -42,7 +42,7 @@ impl ShardCapture {
         self.io.mailbox().peer.push(self.output(order));
     }
 
-    pub async fn take(&self) -> Result<(ShardCut, CapturedState)> {
+    pub async fn take(&self) -> Result<(ShardTip, CapturedState)> {
         match self.io.peer(|id| self.output(CaptureOrder::Take { id })).await {
             PeerResult::Taken(Some(taken)) => Ok(taken),
             _ => {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hcube_broker::slot::{CompactionMarks, PartitionState};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_protocol::slot::{CompactionMarks, PartitionState};
 
 use crate::config::Config;
 use crate::manifest::{ObjectId, PartitionCopy, RowExtent};
@@ -15,14 +15,14 @@ pub(crate) fn restart(copy: &mut PartitionCopy, start: u64) {
 }
 
 /// Keeps only the records between two offsets of a copy.
-pub(crate) fn cut(copy: &mut PartitionCopy, start: u64, end: u64) {
+pub(crate) fn trim(copy: &mut PartitionCopy, start: u64, end: u64) {
     if start >= end {
         return restart(copy, start);
     }
     copy.start = start;
     copy.end = end;
     copy.extents.retain_mut(|extent| {
-        extent.is_cut |= extent.first < start || extent.end > end;
+        extent.is_trimmed |= extent.first < start || extent.end > end;
         extent.first = extent.first.max(start);
         extent.end = extent.end.min(end);
         extent.first < extent.end
@@ -35,9 +35,9 @@ pub(super) fn first_damaged(copy: &PartitionCopy, damaged: &BTreeSet<ObjectId>) 
 }
 
 /// Ends a copy before its first damaged extent.
-pub(super) fn cut_before(copy: &mut PartitionCopy, damaged: &BTreeSet<ObjectId>) {
+pub(super) fn trim_before(copy: &mut PartitionCopy, damaged: &BTreeSet<ObjectId>) {
     if let Some(extent) = first_damaged(copy, damaged) {
-        cut(copy, copy.start, extent.first);
+        trim(copy, copy.start, extent.first);
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn align(copy: &mut PartitionCopy, state: &PartitionState) {
     });
     let end = aborted.map(|(_, first)| *first).fold(copy.end, u64::min);
     let is_predecessor = copy.start <= state.log_start() && copy.end <= state.next_offset();
-    cut(copy, state.log_start(), if is_predecessor { end } else { 0 });
+    trim(copy, state.log_start(), if is_predecessor { end } else { 0 });
     copy.open = open;
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::TryStreamExt as _;
-use hcube_core::archive::ArchiveProblem;
+use hcube_metadata::archive::ArchiveProblem;
 
 use crate::catalog::ShardCatalog;
 use crate::manifest::{CopyKey, IndexedExtent, ObjectId, RowExtent};
@@ -70,16 +70,16 @@ fn choose(catalog: &ShardCatalog, writer: &ObjectWriter) -> Vec<IndexedExtent> {
     let is_new = |extent: &RowExtent| writer.object_bytes(extent.part.object).is_some();
     let mut usage: BTreeMap<ObjectId, (u32, bool)> = BTreeMap::new();
     for (_, extent) in catalog.extents() {
-        let (live_bytes, has_cut) = usage.entry(extent.part.object).or_default();
+        let (live_bytes, has_trimmed) = usage.entry(extent.part.object).or_default();
         *live_bytes += extent.part.bytes;
-        *has_cut |= extent.is_cut;
+        *has_trimmed |= extent.is_trimmed;
     }
     let wasteful = catalog.extents().filter(|(_, extent)| {
-        let (live_bytes, has_cut) = usage[&extent.part.object];
+        let (live_bytes, has_trimmed) = usage[&extent.part.object];
         let is_old = extent.written_ms + config.erase_ms <= writer.running_ms;
         !is_new(extent)
             && (live_bytes < extent.object_bytes / 2
-                || (is_old && (has_cut || live_bytes < extent.object_bytes)))
+                || (is_old && (has_trimmed || live_bytes < extent.object_bytes)))
     });
     let mut chosen: BTreeSet<_> = wasteful.collect();
     for (key, copy) in &catalog.copies {

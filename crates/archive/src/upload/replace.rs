@@ -1,10 +1,10 @@
 //! Uploads the records of damaged objects again, in their place among the intact ones.
 
-use hcube_broker::PartitionId;
-use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
+use hcube_protocol::PartitionId;
 
-use super::copy::{cut_before, first_damaged};
+use super::copy::{first_damaged, trim_before};
 use super::slot::{REMOVED, SlotUpload, behind};
 use crate::manifest::{CopyKey, RowExtent};
 use crate::rows::{hole, parse_row, within};
@@ -36,7 +36,7 @@ impl SlotUpload<'_> {
                     copy.extents.splice(at..=at, new);
                     gap = gap.or(is_spoiled.then(|| self.capture.gap(id, REMOVED)));
                 }
-                Replacement::Misfit => cut_before(copy, &self.damaged),
+                Replacement::Misfit => trim_before(copy, &self.damaged),
                 Replacement::Unreadable(gap) => return Ok(Some(gap)),
             }
             if first_damaged(copy, &self.damaged).is_some() && self.now_ms() >= deadline_ms {

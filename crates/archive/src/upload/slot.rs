@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::PartitionId;
-use hcube_broker::archive::CaptureOrder;
-use hcube_broker::slot::SlotStateMachine;
-use hcube_core::archive::{ArchiveCause, ArchiveProblem};
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
+use hcube_protocol::PartitionId;
+use hcube_protocol::archive::CaptureOrder;
+use hcube_protocol::slot::SlotStateMachine;
 
 use super::capture::ShardCapture;
-use super::copy::{accept, align, cut_before, first_damaged, restart, review};
+use super::copy::{accept, align, first_damaged, restart, review, trim_before};
 use super::repack::repack;
-
 use crate::catalog::ShardCatalog;
 use crate::manifest::{CopyKey, ObjectId};
 use crate::rows::{hole, parse_row};
@@ -50,7 +49,7 @@ impl SlotUpload<'_> {
         for (id, state) in self.slot.partitions() {
             if let Some(second) = self.catalog.copies.get_mut(&CopyKey::second(id)) {
                 align(second, state);
-                cut_before(second, &self.damaged);
+                trim_before(second, &self.damaged);
             }
             let copy = self.catalog.copies.entry(CopyKey::first(id)).or_default();
             align(copy, state);

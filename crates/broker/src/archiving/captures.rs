@@ -1,6 +1,6 @@
 //! The barrier of a checkpoint, and the states and records that it captures.
 //!
-//! During the barrier, the peer takes no output from Raft. So nothing after the cuts is written, sent or applied. Requests are
+//! During the barrier, the peer takes no output from Raft. So nothing after the tips is written, sent or applied. Requests are
 //! still accepted in their order, and none has to be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,16 +8,15 @@ use std::ops::Range;
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
-
-use crate::archive::{
-    ArchiveInput, CaptureOrder, CapturedRecords, CapturedState, PeerResult, RoundAnswer, ShardCut,
+use hcube_protocol::archive::{
+    ArchiveInput, CaptureOrder, CapturedRecords, CapturedState, PeerResult, RoundAnswer, ShardTip,
 };
-use crate::command::PartitionId;
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::request::{Answer, Error, StoredBatch};
+use hcube_protocol::{Action, ReadError, ReadToken};
+
 use crate::kernel::calls::call::CallId;
 use crate::kernel::context::Context;
-use crate::kernel::holds::RecordHolds;
-use crate::request::{Answer, Error, StoredBatch};
-use crate::{Action, ReadError, ReadToken};
 
 /// The longest barrier. It also delays heartbeats, so it is half of an election timeout.
 const BARRIER_MS_MAX: u64 = 500;
@@ -31,24 +30,20 @@ pub(crate) struct Captures {
     round: Option<u64>,
     /// When the peer releases itself, while the barrier holds.
     pub barrier_until_ms: Option<u64>,
-    /// A state is there from when its cut is applied until the archiver takes it.
-    shards: BTreeMap<ShardId, (ShardCut, Option<CapturedState>)>,
+    /// A state is there from when its tip is applied until the archiver takes it.
+    shards: BTreeMap<ShardId, (ShardTip, Option<CapturedState>)>,
     /// Reads from the disk, with the archiver's IDs.
-    reads: BTreeMap<ReadToken, (u64, CapturedRecords)>,
+    reads: BTreeMap<u64, (u64, CapturedRecords)>,
     idle_ticks: u64,
 }
 
 /// The last entries of the shards that this peer leads.
-pub(super) fn cuts(cx: &Context<'_>) -> Vec<ShardCut> {
-    let shards = &cx.replicas.shards;
-    let cut = |shard| {
-        Some(ShardCut { shard, term: cx.replicas.ready_term(shard)?, index: shards.indexes(shard)?.last })
+pub(super) fn tips(cx: &Context<'_>) -> Vec<ShardTip> {
+    let shards = cx.replicas.shards();
+    let tip = |shard| {
+        Some(ShardTip { shard, term: cx.replicas.ready_term(shard)?, index: shards.indexes(shard)?.last })
     };
-    shards.ids().filter_map(cut).collect()
-}
-
-fn holds<'c>(cx: &'c mut Context<'_>, shard: ShardId) -> &'c mut RecordHolds {
-    &mut cx.replicas.leadership_mut(shard).expect("a capture ends with its leadership").holds
+    shards.ids().filter_map(tip).collect()
 }
 
 fn report(cx: &mut Context<'_>, id: u64, result: PeerResult) {
@@ -56,24 +51,24 @@ fn report(cx: &mut Context<'_>, id: u64, result: PeerResult) {
 }
 
 impl Captures {
-    pub(super) fn begin(&mut self, cx: &mut Context<'_>, round: u64, limit_ms: u64) -> Vec<ShardCut> {
+    pub(super) fn begin(&mut self, cx: &mut Context<'_>, round: u64, limit_ms: u64) -> Vec<ShardTip> {
         if self.round.replace(round) != Some(round) {
             // A barrier that replaces another one does not extend the pause.
             self.barrier_until_ms.get_or_insert(cx.env.now.mono_ms + limit_ms.min(BARRIER_MS_MAX));
             self.idle_ticks = 0;
             self.shards.clear();
-            for cut in cuts(cx) {
-                holds(cx, cut.shard).hold_all();
-                self.shards.insert(cut.shard, (cut, None));
+            for tip in tips(cx) {
+                cx.replicas.archive_guards(tip.shard).guard_all();
+                self.shards.insert(tip.shard, (tip, None));
             }
             if failpoints::is_enabled(Failpoint::NoBarrier) {
                 self.end_barrier(cx);
             }
         }
-        self.shards.values().map(|(cut, _)| *cut).collect()
+        self.shards.values().map(|(tip, _)| *tip).collect()
     }
 
-    /// Returns whether the barrier has held until now.
+    /// Returns whether the barrier was intact until now.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, round: u64) -> bool {
         (self.round == Some(round) && self.end_barrier(cx))
             || failpoints::is_enabled(Failpoint::NoBarrier)
@@ -94,7 +89,7 @@ impl Captures {
             return false;
         }
         for shard in Vec::from_iter(self.shards.keys().copied()) {
-            let applied = cx.replicas.shards.indexes(shard).expect("a leader has a log").applied;
+            let applied = cx.replicas.shards().indexes(shard).expect("a leader has a log").applied;
             self.applied(cx, shard, applied);
         }
         true
@@ -102,10 +97,10 @@ impl Captures {
 
     /// The state of a shard includes the entry at this index, and no later one.
     pub fn applied(&mut self, cx: &mut Context<'_>, shard: ShardId, index: u64) {
-        if let Some((_, state)) = self.shards.get_mut(&shard).filter(|(cut, _)| cut.index == index) {
+        if let Some((_, state)) = self.shards.get_mut(&shard).filter(|(tip, _)| tip.index == index) {
             *state = Some(match shard {
                 ShardId::META => CapturedState::Metadata(cx.env.meta.clone()),
-                _ => CapturedState::Slot(Box::new(cx.replicas.slots[&shard].slot.clone())),
+                _ => CapturedState::Slot(Box::new(cx.replicas.slots()[&shard].slot.clone())),
             });
             cx.retry_parked(Some(shard));
         }
@@ -135,10 +130,10 @@ impl Captures {
     pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
         self.idle_ticks += 1;
         if self.idle_ticks == IDLE_TICKS {
-            cuts(cx).into_iter().for_each(|cut| self.end(cx, cut.shard, BTreeSet::new()));
+            tips(cx).into_iter().for_each(|tip| self.end(cx, tip.shard, BTreeSet::new()));
         }
         for &shard in self.shards.keys() {
-            let waiting = cx.replicas.leadership(shard).map(|leadership| leadership.holds.waiting.clone());
+            let waiting = cx.replicas.leadership(shard).map(|leadership| leadership.guards.waiting.clone());
             if let Some(partitions) = waiting.filter(|waiting| !waiting.is_empty()) {
                 cx.actions.push(Action::Archive(ArchiveInput::Urgent { shard, partitions }));
             }
@@ -147,9 +142,9 @@ impl Captures {
 
     fn end(&mut self, cx: &mut Context<'_>, shard: ShardId, growing: BTreeSet<PartitionId>) {
         self.shards.remove(&shard);
-        holds(cx, shard).narrow(BTreeMap::new());
-        if !failpoints::is_enabled(Failpoint::HorizonNotHeld) {
-            holds(cx, shard).growing = growing;
+        cx.replicas.archive_guards(shard).narrow(BTreeMap::new());
+        if !failpoints::is_enabled(Failpoint::HorizonNotGuarded) {
+            cx.replicas.archive_guards(shard).growing = growing;
         }
     }
 
@@ -159,20 +154,20 @@ impl Captures {
             (CaptureOrder::Take { id }, capture) => report(
                 cx,
                 id,
-                PeerResult::Taken(capture.and_then(|(cut, state)| Some((*cut, state.take()?)))),
+                PeerResult::Taken(capture.and_then(|(tip, state)| Some((*tip, state.take()?)))),
             ),
             (CaptureOrder::Read { id, .. }, None) => {
                 report(cx, id, PeerResult::Read(Err(Error::NotLeader(None))))
             }
             (_, None) => {}
             (CaptureOrder::Read { id, partition, offsets }, _) => {
-                holds(cx, shard).advance(partition, offsets.start);
+                cx.replicas.archive_guards(shard).advance(partition, offsets.start);
                 if let Err(error) = self.read(cx, id, shard, partition, offsets) {
                     report(cx, id, PeerResult::Read(Err(error)));
                 }
             }
-            (CaptureOrder::Narrow(unread), _) => holds(cx, shard).narrow(unread),
-            (CaptureOrder::Done(partition), _) => holds(cx, shard).release(partition),
+            (CaptureOrder::Narrow(unread), _) => cx.replicas.archive_guards(shard).narrow(unread),
+            (CaptureOrder::Done(partition), _) => cx.replicas.archive_guards(shard).release(partition),
             (CaptureOrder::End { growing }, _) => self.end(cx, shard, growing),
         }
     }
@@ -195,26 +190,22 @@ impl Captures {
             report(cx, id, PeerResult::Read(Ok(records)));
             return Ok(());
         }
-        if let Some(run) = cx.replicas.slots[&shard].unreadable.at(partition, offsets.start) {
+        if let Some(run) = cx.replicas.slots()[&shard].unreadable.at(partition, offsets.start) {
             return Err(Error::Damaged { partition: partition.1, first: run.first, end: run.end });
         }
         let plan = cx.replicas.copy_plan(shard, partition, offsets, cx.env.config.fetch_bytes.into());
-        let token = ReadToken(cx.calls.new_id());
-        cx.actions.push(Action::Read { token, plan: plan.ok_or(Error::ReplicaNotFound)? });
+        let token = cx.calls.new_id();
+        cx.actions.push(Action::Read {
+            token: ReadToken::Capture(token),
+            plan: plan.ok_or(Error::ReplicaNotFound)?,
+        });
         self.reads.insert(token, (id, records));
         Ok(())
     }
 
-    /// Handles the result of a read. Returns it if it belongs to another component.
-    pub fn read_done(
-        &mut self,
-        cx: &mut Context<'_>,
-        token: ReadToken,
-        result: ReadResult,
-    ) -> Option<ReadResult> {
-        let Some((id, records)) = self.reads.remove(&token) else { return Some(result) };
+    pub fn read_done(&mut self, cx: &mut Context<'_>, token: u64, result: ReadResult) {
+        let (id, records) = self.reads.remove(&token).expect("a read has one result");
         let result = result.map(|batches| CapturedRecords { batches, ..records });
         report(cx, id, PeerResult::Read(result.map_err(|error| Error::Read(error.to_string()))));
-        None
     }
 }

@@ -6,21 +6,21 @@ use std::ops::Bound::{Excluded, Unbounded};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::settings::CompactionRules;
 use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_metadata::settings::CompactionRules;
+use hcube_protocol::Action;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::compaction::{CompactionStep, StepResult};
+use hcube_protocol::request::CompactionStatus;
+use hcube_protocol::slot::{
+    AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, PartitionState,
+};
 
 use super::erasure::Erasure;
 use super::flush::FlushQueue;
 use super::snapshots::Snapshots;
-use crate::Action;
-use crate::command::{PartitionId, SlotCommand};
-use crate::compaction::{CompactionStep, StepResult};
 use crate::kernel::context::Context;
 use crate::kernel::replicas::SlotReplica;
-use crate::request::CompactionStatus;
-use crate::slot::{
-    AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, PartitionState,
-};
 
 /// A leader keeps all tombstones for this many ticks after it has sent records to a replica, which would have to start again.
 const HOLD_TICKS: u64 = 40;
@@ -156,11 +156,11 @@ impl Compactions {
     /// Finds the work that came with a restart or a snapshot, and begins a round of erasure if one is due.
     pub fn find_due_compactions(&mut self, cx: &mut Context<'_>, flushes: &mut FlushQueue) {
         let erasure = &mut flushes.erasure;
-        erasure.observe(&cx.env.meta, &cx.replicas.slots, cx.replicas.last_state_id);
+        erasure.observe(&cx.env.meta, cx.replicas.slots(), cx.replicas.last_state_id());
         if erasure.begin_round(cx.env.now.mono_ms, cx.env.config.erasure_interval_ms) {
             cx.actions.push(Action::RenewLog);
         }
-        for (shard, replica) in cx.replicas.slots.iter() {
+        for (shard, replica) in cx.replicas.slots().iter() {
             for (partition, _) in replica.slot.partitions().filter(|(_, state)| state.has_compaction_work()) {
                 self.add_due((*shard, partition), cx.env.now.mono_ms);
             }
@@ -177,8 +177,10 @@ impl Compactions {
         if self.pass.as_ref().is_some_and(|pass| pass.file.is_some()) {
             return;
         }
+        // No partition is due.
         let Some(mut pass) = self.pass.take().or_else(|| self.next_pass(cx)) else { return };
         let (shard, partition) = pass.key;
+        // The partition is gone, or a snapshot replaces it. The pass ends.
         let Some((replica, state)) =
             compacted_partition(cx, pass.key).filter(|_| is_current(cx, snapshots, &pass))
         else {
@@ -276,20 +278,18 @@ impl Compactions {
         else {
             return false;
         };
-        let replica = cx.replicas.slots.get_mut(&shard).expect("it has the partition");
         if !pass.is_mapped && !failpoints::is_enabled(Failpoint::FullMapEndsCompaction) {
             pass.dirty.end = result.mapped_end;
         }
         pass.is_mapped = true;
         let is_last = result.continues_at.is_none();
-        if !replica.slot.compacted(partition, &result.replaced, pass.marks(before, is_last)) {
+        if !cx.replicas.install_compacted(shard, partition, result, pass.marks(before, is_last)) {
             // The storage has dropped the map after the last step.
             self.pass = (!is_last).then_some(pass);
             return false;
         }
-        replica.files.extend(result.file.map(|file| (file.id, file)));
+
         if !result.replaced.is_empty() {
-            replica.has_new_chunks = true;
             flushes.request_if_idle(shard);
         }
         flushes.erasure.compacted(partition.0, &result.replaced);
@@ -303,7 +303,7 @@ impl Compactions {
         } else {
             counts.passes += 1;
             self.due.entry(pass.key).and_modify(|due| due.retry_tick = 0);
-            if replica.slot.partition(partition).is_some_and(|state| !state.has_compaction_work()) {
+            if cx.replicas.partition(shard, partition).is_some_and(|state| !state.has_compaction_work()) {
                 self.due.remove(&pass.key);
             }
             // Reads may have waited for it.
@@ -315,7 +315,8 @@ impl Compactions {
 
 /// Ends the wait of tombstones whose values a new leader still has. Reads of those values wait for it.
 pub(crate) fn end_tombstone_waits(cx: &mut Context<'_>, shard: ShardId) {
-    let partitions = cx.replicas.slots.get(&shard).into_iter().flat_map(|replica| replica.slot.partitions());
+    let partitions =
+        cx.replicas.slots().get(&shard).into_iter().flat_map(|replica| replica.slot.partitions());
     let commands =
         partitions.filter(|(_, state)| state.has_values_of_waiting_tombstones()).map(|(partition, state)| {
             let decision = state.compaction().decision;
@@ -330,8 +331,9 @@ pub(crate) fn end_tombstone_waits(cx: &mut Context<'_>, shard: ShardId) {
 
 /// Proposes how far to compact the partitions of a slot that this peer leads. Without a time, it only clears aborted records.
 pub(crate) fn decide_compactions(cx: &mut Context<'_>, shard: ShardId) {
+    // Older peers know no compaction.
     let Some(replica) =
-        cx.replicas.slots.get(&shard).filter(|_| cx.env.meta.feature_level >= feature::COMPACTION)
+        cx.replicas.slots().get(&shard).filter(|_| cx.env.meta.feature_level >= feature::COMPACTION)
     else {
         return;
     };
@@ -345,7 +347,7 @@ pub(crate) fn decide_compactions(cx: &mut Context<'_>, shard: ShardId) {
             .may_have_holes(partition.0)
             .then(|| CompactionRules::of(cx.env.meta.annotations(partition.0)));
         let before = state.compaction().decision;
-        let holds_horizon = holds_horizon || replica.leadership.holds.growing.contains(&partition);
+        let holds_horizon = holds_horizon || replica.leadership.guards.growing.contains(&partition);
         let by_key = rules.flatten().zip(time);
         let mut decision =
             by_key.map_or(before, |(rules, time)| state.decide_compaction(&rules, time, holds_horizon));
@@ -363,13 +365,13 @@ fn compacted_partition<'c>(
     cx: &'c Context<'_>,
     (shard, partition): PartitionKey,
 ) -> Option<(&'c SlotReplica, &'c PartitionState)> {
-    let replica = cx.replicas.slots.get(&shard)?;
+    let replica = cx.replicas.slots().get(&shard)?;
     Some((replica, replica.slot.partition(partition)?))
 }
 
 /// Whether the replica is the same as when the pass began. One that receives a snapshot keeps its marks as they are.
 fn is_current(cx: &Context<'_>, snapshots: &Snapshots, pass: &Pass) -> bool {
     let shard = pass.key.0;
-    cx.replicas.slots.get(&shard).is_some_and(|replica| replica.state_id == pass.state_id)
+    cx.replicas.slots().get(&shard).is_some_and(|replica| replica.state_id == pass.state_id)
         && !snapshots.staging.contains_key(&shard)
 }

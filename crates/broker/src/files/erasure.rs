@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_consensus::ShardMap;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ShardId, TopicId};
-use hcube_core::meta::Meta;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::SortedFileId;
+use hcube_metadata::Meta;
+use hcube_protocol::slot::{Chunk, ChunkLocation};
 
 use crate::kernel::replicas::SlotReplica;
-use crate::slot::{Chunk, ChunkLocation};
 
 /// A topic starts a round at most this many times within its lag.
 const ROUNDS_PER_LAG: u64 = 10;
@@ -70,6 +70,7 @@ impl Erasure {
 
     /// Handles chunks that a compaction has replaced.
     pub fn compacted(&mut self, topic: TopicId, replaced: &[(Chunk, Chunk)]) {
+        // Only topics with a maximum lag erase their old records.
         let Some(lag_ms) = self.topics.get(&topic).map(|topic| topic.lag_ms) else { return };
         for (old, _) in replaced.iter().filter(|(old, new)| old.location != new.location) {
             if let ChunkLocation::File(file) = old.location {
@@ -127,6 +128,7 @@ impl Erasure {
     /// Handles the end of the renewal. The files `pinning` still have old segments.
     pub fn log_renewed(&mut self, mut pinning: BTreeSet<SortedFileId>, slots: &Slots) {
         self.is_repairing = false;
+        // A renewal for a repair belongs to no round.
         let Some((round, since_ms)) = self.renewing.take().zip(self.began_ms) else { return };
         if failpoints::is_enabled(Failpoint::PinnedSegmentsNotErased) {
             pinning.clear();

@@ -9,14 +9,14 @@ use hcube_consensus::SnapshotData;
 use hcube_core::ids::ShardId;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::SortedFileId;
+use hcube_protocol::damage::DiskPart;
+use hcube_protocol::merge::FileUsage;
+use hcube_protocol::slot::{Chunk, ChunkLocation};
+use hcube_protocol::{Action, Flush, FlushInput, Flushed, ShardState};
 
 use super::erasure::Erasure;
-use crate::damage::DiskPart;
 use crate::kernel::context::Context;
 use crate::kernel::replicas::SlotReplica;
-use crate::merge::FileUsage;
-use crate::slot::{Chunk, ChunkLocation};
-use crate::{Action, Flush, FlushInput, Flushed, ShardState};
 
 /// Ticks between two checks for merges.
 const MERGE_TICKS: u64 = 10;
@@ -136,6 +136,7 @@ impl FlushQueue {
                 self.rewrite_alone(cx, file);
                 continue;
             }
+            // No flush is requested.
             let Some((shard, merges)) = self.take_next() else { return };
             if shard == ShardId::META {
                 self.flush_metadata(cx);
@@ -147,7 +148,7 @@ impl FlushQueue {
 
     /// Copies the live records of a file. With newer ones from the log, the copy would grow and be due again in each round of erasure.
     fn rewrite_alone(&mut self, cx: &mut Context<'_>, file: SortedFileId) {
-        if cx.replicas.slots.get(&file.shard).is_none_or(|replica| !replica.files.contains_key(&file)) {
+        if cx.replicas.slots().get(&file.shard).is_none_or(|replica| !replica.files.contains_key(&file)) {
             return;
         }
         let merged = BTreeSet::from([file]);
@@ -156,7 +157,7 @@ impl FlushQueue {
     }
 
     fn flush_metadata(&mut self, cx: &mut Context<'_>) {
-        let indexes = cx.replicas.shards.indexes(ShardId::META).expect("each peer has the metadata");
+        let indexes = cx.replicas.shards().indexes(ShardId::META).expect("each peer has the metadata");
         if indexes.applied > indexes.base {
             let state = ShardState::Metadata(Arc::clone(&cx.env.meta));
             self.start_flush(cx, ShardId::META, indexes.applied, state, Vec::new(), BTreeSet::new());
@@ -164,13 +165,13 @@ impl FlushQueue {
     }
 
     fn flush_slot(&mut self, cx: &mut Context<'_>, shard: ShardId, merges: bool) {
-        let Some(indexes) = cx.replicas.shards.indexes(shard) else { return };
-        let replica = cx.replicas.slots.get_mut(&shard).expect("a log has a state");
-        if replica.unreadable.has_part(DiskPart::Log) {
+        // The replica was destroyed since the request.
+        let Some(indexes) = cx.replicas.shards().indexes(shard) else { return };
+        if cx.replicas.slots()[&shard].unreadable.has_part(DiskPart::Log) {
             return;
         }
-        let merges = std::mem::take(&mut replica.has_new_chunks) || merges;
-        let merged = if merges || replica.files.len() > FILES_MAX {
+        let merges = cx.replicas.begin_flush(shard) || merges;
+        let merged = if merges || cx.replicas.slots()[&shard].files.len() > FILES_MAX {
             self.files_to_merge(cx, shard)
         } else {
             BTreeSet::new()
@@ -179,7 +180,7 @@ impl FlushQueue {
             return;
         }
         let inputs = flush_inputs(cx, shard, u64::MAX, &merged);
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let state = ShardState::Slot(Box::new(replica.slot.clone()));
         self.start_flush(cx, shard, indexes.applied, state, inputs, merged);
     }
@@ -195,9 +196,9 @@ impl FlushQueue {
     ) {
         let (replica, state_id) = cx
             .replicas
-            .slots
+            .slots()
             .get(&shard)
-            .map_or((Default::default(), cx.replicas.metadata_state_id), |replica| {
+            .map_or((Default::default(), cx.replicas.metadata_state_id()), |replica| {
                 (replica.replica, replica.state_id)
             });
         let file = SortedFileId { shard, replica, generation: cx.rng.next_u64() };
@@ -211,7 +212,7 @@ impl FlushQueue {
         if !self.may_merge(shard, cx.env.ticks) || self.compacting == Some(shard) {
             return BTreeSet::new();
         }
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         self.rewrites.retain(|file| file.shard != shard || replica.files.contains_key(file));
         let files = readable_files(replica);
         let rewrites = files.iter().filter(|usage| self.rewrites.contains(&usage.file.id));
@@ -230,8 +231,8 @@ impl FlushQueue {
     pub fn flushed(&mut self, cx: &mut Context<'_>, shard: ShardId, result: Result<Flushed, String>) {
         let done =
             self.in_progress.take().filter(|done| done.shard == shard).expect("one flush runs at a time");
-        let is_current = (shard == ShardId::META && cx.replicas.metadata_state_id == done.state_id)
-            || cx.replicas.slots.get(&shard).is_some_and(|replica| replica.state_id == done.state_id);
+        let is_current = (shard == ShardId::META && cx.replicas.metadata_state_id() == done.state_id)
+            || cx.replicas.slots().get(&shard).is_some_and(|replica| replica.state_id == done.state_id);
         match result {
             Ok(flushed) if is_current && flushed.state.len() <= cx.env.config.base_bytes_max => {
                 self.install_flush(cx, &done, flushed);
@@ -256,24 +257,20 @@ impl FlushQueue {
         let InProgress { shard, index, merged, .. } = done;
         let Flushed { file, state, files: base_files } = flushed;
         let mut files = Vec::new();
-        if let Some(replica) = cx.replicas.slots.get_mut(shard) {
-            replica.files.extend(file.map(|file| (file.id, file)));
-            replica.slot.flushed(*index, merged, file.map(|file| file.id));
+        if *shard != ShardId::META {
+            cx.replicas.move_records(*shard, *index, merged, file);
             if state.is_empty() {
                 // See `ShardState::Omitted`.
-                replica.has_new_chunks = true;
+                cx.replicas.require_flush(*shard);
                 return self.request(vec![*shard]);
             }
-            replica.state_bytes = state.len();
-            // Keep the files that the new base or the current state refers to.
-            let mut used = replica.slot.files();
-            used.extend(&base_files);
-            let dead: Vec<_> = replica.files.extract_if(.., |id, _| !used.contains(id)).collect();
-            files = replica.files.values().filter(|file| base_files.contains(&file.id)).copied().collect();
-            self.delete_when_durable(dead.into_iter().map(|(id, _)| id).collect());
+            self.delete_when_durable(cx.replicas.release_files(*shard, state.len(), &base_files));
+            files.extend(
+                cx.replicas.slots()[shard].files.values().filter(|file| base_files.contains(&file.id)),
+            );
             self.changed.insert(*shard);
         }
-        cx.replicas.shards.flush(*shard, *index, SnapshotData { state, files });
+        cx.replicas.set_base(*shard, *index, SnapshotData { state, files });
     }
 
     /// Deletes the files whose last reference was dropped by a durable write.
@@ -292,16 +289,18 @@ impl FlushQueue {
             return;
         }
         if self.lacks_space {
-            self.changed.extend(cx.replicas.slots.keys());
+            self.changed.extend(cx.replicas.slots().keys());
             self.merge_after
                 .values_mut()
                 .for_each(|tick| *tick = (*tick).min(cx.env.ticks + FULL_RETRY_TICKS));
         }
         for shard in std::mem::take(&mut self.changed) {
-            let Some(replica) = cx.replicas.slots.get_mut(&shard) else { continue };
-            let files = replica.file_usage();
-            replica.live_bytes = files.iter().map(|file| file.live_bytes).sum();
-            replica.dead_bytes = files.iter().map(FileUsage::dead_bytes).sum();
+            if !cx.replicas.slots().contains_key(&shard) {
+                // The replica was destroyed since the change.
+                continue;
+            }
+            let files = cx.replicas.measure_files(shard);
+            let replica = &cx.replicas.slots()[&shard];
             // Files without live data are deleted with the next base. Write it now if that frees more space than it
             // takes.
             let unused: u64 =
@@ -335,7 +334,7 @@ fn flush_inputs(
     index: u64,
     merged: &BTreeSet<SortedFileId>,
 ) -> Vec<FlushInput> {
-    let replica = &cx.replicas.slots[&shard];
+    let replica = &cx.replicas.slots()[&shard];
     let moves = |chunk: &&Chunk| match chunk.location {
         ChunkLocation::Log(at) => at <= index,
         ChunkLocation::File(id) => merged.contains(&id),

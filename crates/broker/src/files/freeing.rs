@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::request::{Answer, Error, Request};
 
 use super::snapshots::Snapshots;
-use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::dropped::drop_deleted;
-use crate::request::{Answer, Error, Request};
 
 const INTERVAL_TICKS: u64 = 10;
 const TIMEOUT_MS: u64 = 3_000;
@@ -29,11 +29,11 @@ impl Freeing {
             return;
         }
         for shard in
-            cx.replicas.slots.keys().copied().filter(|shard| !cx.replicas.leads(*shard)).collect::<Vec<_>>()
+            cx.replicas.slots().keys().copied().filter(|shard| !cx.replicas.leads(*shard)).collect::<Vec<_>>()
         {
             let staged =
                 snapshots.staging.get(&shard).into_iter().flat_map(|staging| staging.state.partitions());
-            let stored = cx.replicas.slots[&shard]
+            let stored = cx.replicas.slots()[&shard]
                 .slot
                 .partitions()
                 .chain(staged)

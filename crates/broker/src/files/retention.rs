@@ -11,14 +11,14 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
+use hcube_protocol::command::{GroupRules, PartitionId, SlotCommand};
+use hcube_protocol::request::{StoredBatch, TopicRef};
+use hcube_protocol::slot::{Chunk, DecisionTime, PartitionState};
+use hcube_protocol::{Action, ReadError, ReadPlan, ReadToken};
 
-use crate::command::{GroupRules, PartitionId, SlotCommand};
 use crate::kernel::calls::call::{Blocked, CallId};
 use crate::kernel::context::Context;
 use crate::kernel::step::LeaderStep;
-use crate::request::{StoredBatch, TopicRef};
-use crate::slot::{Chunk, DecisionTime, PartitionState};
-use crate::{Action, ReadError, ReadPlan, ReadToken};
 
 /// A partition may exceed its size limit by this share of it, so that large partitions are not read for each new batch.
 const EXCESS_SHARE: u64 = 64;
@@ -95,9 +95,10 @@ impl LogStartSearches {
         let (mut starts, mut within) = (Vec::new(), BTreeMap::new());
 
         for shard in cx.replicas.slots_led() {
-            let replica = &cx.replicas.slots[&shard];
+            let replica = &cx.replicas.slots()[&shard];
             let time = replica.leadership.retention_time;
             for (partition, state) in replica.slot.partitions() {
+                // The topic is deleted, and its partitions are about to be closed.
                 let Some(topic) = cx.env.meta.topic_by_id(partition.0) else { continue };
                 let by_age = time.zip(topic.retention.age_ms);
                 let by_age = by_age.map_or(0, |(time, age_ms)| start_by_age(state, time, age_ms));
@@ -130,6 +131,7 @@ impl LogStartSearches {
 
     fn start_next_search(&mut self, cx: &mut Context<'_>) {
         while self.current.is_none() {
+            // No partition waits for a search.
             let Some(key) = self.take_next() else { return };
             if let Some((chunk, excess)) = excess_within_chunk(cx, key) {
                 self.search(cx, key, Search::new(&chunk, excess, self.ended.get(&key)));
@@ -141,6 +143,7 @@ impl LogStartSearches {
     fn search(&mut self, cx: &mut Context<'_>, key: PartitionKey, search: Search) {
         let (shard, partition) = key;
         let max_bytes = (search.excess - search.before).clamp(1, SEARCH_BYTES);
+        // The records are unreadable, or on their way to the disk. The next run of retention searches again.
         let Some(sources) = cx.replicas.sources(shard, partition, search.next..u64::MAX, max_bytes, u64::MAX)
         else {
             return;
@@ -156,22 +159,20 @@ impl LogStartSearches {
             max_bytes,
             max_records,
             keeps_holes: true,
-            filter: crate::ReadFilter::default(),
+            filter: hcube_protocol::ReadFilter::default(),
             sources,
         };
-        cx.actions.push(Action::Read { token: ReadToken(token), plan });
+        cx.actions.push(Action::Read { token: ReadToken::Retention(token), plan });
     }
 
-    /// Handles the result of a read. Returns it if it does not belong to a search.
     pub fn search_read(
         &mut self,
         cx: &mut Context<'_>,
-        token: ReadToken,
+        token: u64,
         result: Result<Vec<StoredBatch>, ReadError>,
-    ) -> Option<Result<Vec<StoredBatch>, ReadError>> {
-        let Some((_, key, mut search)) = self.current.take_if(|(id, ..)| *id == token.0) else {
-            return Some(result);
-        };
+    ) {
+        let (_, key, mut search) =
+            self.current.take_if(|(id, ..)| *id == token).expect("one search reads at a time");
         // The limit may have been raised, or the records deleted.
         let is_current =
             |(chunk, excess): (Chunk, u64)| chunk.first == search.chunk && excess >= search.excess;
@@ -191,7 +192,6 @@ impl LogStartSearches {
             }
         }
         self.start_next_search(cx);
-        None
     }
 }
 
@@ -208,7 +208,7 @@ fn propose_log_start(cx: &mut Context<'_>, shard: ShardId, partition: PartitionI
 /// The command that deletes the records below an offset.
 fn deletion(cx: &Context<'_>, shard: ShardId, partition: PartitionId, offset: u64) -> SlotCommand {
     let replica =
-        cx.replicas.slots.get(&shard).filter(|_| cx.env.meta.feature_level >= feature::MESSAGE_COUNTS);
+        cx.replicas.slots().get(&shard).filter(|_| cx.env.meta.feature_level >= feature::MESSAGE_COUNTS);
     let command = |messages| SlotCommand::LogStart { partition, offset, messages };
     let Some(state) = replica.and_then(|replica| replica.slot.partition(partition)) else {
         return command(None);
@@ -227,7 +227,7 @@ fn deletion(cx: &Context<'_>, shard: ShardId, partition: PartitionId, offset: u6
 fn excess_within_chunk(cx: &Context<'_>, (shard, partition): PartitionKey) -> Option<(Chunk, u64)> {
     let state = cx
         .replicas
-        .slots
+        .slots()
         .get(&shard)
         .filter(|_| cx.replicas.is_ready_leader(shard))?
         .slot

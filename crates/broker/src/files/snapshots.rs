@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::history::{HistoryRelation, ShardHistory};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Meta;
-
 use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_metadata::Meta;
+use hcube_metadata::history::{HistoryRelation, ShardHistory};
+use hcube_protocol::request::{Answer, Error, Request};
+use hcube_protocol::slot::{Chunk, ChunkLocation, SlotStateMachine};
+use hcube_protocol::{Action, ReceiveError};
 
 use super::flush::FlushQueue;
 use super::staging::{IncompleteFile, MissingRecords, Staging, StagingStep};
@@ -17,9 +19,6 @@ use crate::kernel::context::Context;
 use crate::kernel::fetched::chunk_of;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::SlotReplica;
-use crate::request::{Answer, Error, Request};
-use crate::slot::{Chunk, ChunkLocation, SlotStateMachine};
-use crate::{Action, ReceiveError};
 
 /// Bytes of records that catching up may fetch per tick. Limits its share of network and disk.
 pub(crate) const STAGING_BYTES_PER_TICK: u64 = 8 << 20;
@@ -50,30 +49,32 @@ impl Snapshots {
         envelope: Envelope,
     ) {
         let shard = envelope.shard;
-        let Some((index, data)) = envelope.snapshot() else { return };
-        if !cx.replicas.shards.is_for_local_replica(&envelope) {
+        let (index, data) = envelope.snapshot().expect("the kernel handles all other messages");
+        if !cx.replicas.shards().is_for_local_replica(&envelope) {
             return;
         }
+        // A malformed snapshot is dropped, like a lost one.
         let Ok(data) = SnapshotData::decode(data.clone()) else { return };
         if shard == ShardId::META {
             if Meta::decode(data.state).is_ok_and(|meta| !is_forked(cx, shard, &meta.history)) {
-                cx.replicas.shards.step(from, envelope);
+                cx.replicas.accept_snapshot(from, envelope);
             }
             return;
         }
-        if cx.replicas.shards.indexes(shard).is_some_and(|indexes| index <= indexes.commit) {
+        if cx.replicas.shards().indexes(shard).is_some_and(|indexes| index <= indexes.commit) {
             // The snapshot is stale. The Raft state machine responds without installing it.
-            return cx.replicas.shards.step(from, envelope);
+            return cx.replicas.accept_snapshot(from, envelope);
         }
         if self.staging.get(&shard).is_some_and(|staging| (staging.from, staging.index) == (from, index)) {
             return;
         }
+        // So is a malformed state, and one with another history.
         let Some(state) =
             SlotStateMachine::decode(&data.state).ok().filter(|state| !is_forked(cx, shard, state.history()))
         else {
             return;
         };
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let is_comparable = replica.slot.history().compare(state.history()) != HistoryRelation::Unknown;
         let before = self.staging.remove(&shard);
         let requested = before.as_ref().and_then(|before| before.requested);
@@ -108,16 +109,17 @@ impl Snapshots {
     /// Takes the next step of the installation, unless one is in progress.
     fn advance_staging(&mut self, cx: &mut Context<'_>, flushes: &mut FlushQueue, shard: ShardId) {
         let staging = self.staging.get_mut(&shard).expect("a snapshot is being received");
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         if !matches!(staging.step, StagingStep::Tick(tick) if tick <= cx.env.ticks) {
             return;
         }
-        if cx.replicas.shards.indexes(shard).is_some_and(|indexes| staging.index <= indexes.commit) {
+        if cx.replicas.shards().indexes(shard).is_some_and(|indexes| staging.index <= indexes.commit) {
             // The replica has caught up from the log, so the snapshot is no longer needed.
             return self.cancel_staging(cx, shard);
         }
-        if staging.is_file_complete() {
-            let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing else { return };
+        if staging.is_file_complete()
+            && let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing
+        {
             staging.step = StagingStep::Busy;
             return cx.actions.push(Action::Receive { file, partition, batches: Vec::new(), is_last: true });
         }
@@ -154,6 +156,7 @@ impl Snapshots {
 
         result: Result<Answer, Error>,
     ) {
+        // The installation was cancelled since the request.
         let Some(staging) = self.staging.get_mut(&shard) else { return };
         staging.step = StagingStep::Tick(cx.env.ticks);
         let Some(missing) = staging.missing.front().copied() else {
@@ -183,7 +186,7 @@ impl Snapshots {
             staging.step = StagingStep::Tick(cx.env.ticks + RETRY_TICKS);
             return;
         }
-        let SlotReplica { replica, slot: own, .. } = &cx.replicas.slots[&shard];
+        let SlotReplica { replica, slot: own, .. } = &cx.replicas.slots()[&shard];
         if !staging.accepts(own, partition, chunk.first, marks) {
             return self.advance_staging(cx, flushes, shard);
         }
@@ -244,7 +247,7 @@ impl Snapshots {
                 staging.is_full = error == ReceiveError::Full;
                 staging.step =
                     StagingStep::Tick(ticks + if staging.is_full { FULL_DISK_TICKS } else { RETRY_TICKS });
-                if let Some(replica) = cx.replicas.slots.get(&shard) {
+                if let Some(replica) = cx.replicas.slots().get(&shard) {
                     staging.find_missing(&replica.slot);
                 }
                 if staging.is_full {
@@ -258,11 +261,11 @@ impl Snapshots {
     /// Passes the snapshot to the Raft state machine, because all its records are available.
     fn install_snapshot(&mut self, cx: &mut Context<'_>, shard: ShardId) {
         let mut staging = self.staging.remove(&shard).expect("the snapshot is complete");
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let data = staging.install(&replica.slot, &replica.files);
 
         let envelope = staging.envelope.clone().with_snapshot_data(data.encode());
-        cx.replicas.shards.step(staging.from, envelope);
+        cx.replicas.accept_snapshot(staging.from, envelope);
         self.installing.get_or_insert_default().extend(staging.into_files());
     }
 
@@ -292,7 +295,7 @@ impl Snapshots {
     pub fn end_installations(&mut self, cx: &mut Context<'_>) {
         if let Some(mut unused) = self.installing.take() {
             unused.retain(|id| {
-                cx.replicas.slots.get(&id.shard).is_none_or(|replica| !replica.files.contains_key(id))
+                cx.replicas.slots().get(&id.shard).is_none_or(|replica| !replica.files.contains_key(id))
             });
             cx.actions.push(Action::RemoveFiles(unused));
         }

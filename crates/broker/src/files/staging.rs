@@ -12,9 +12,8 @@ use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::NodeId;
 use hcube_log::{SortedFileId, SortedFileMeta};
-
-use crate::command::PartitionId;
-use crate::slot::{Chunk, CompactionMarks, PartitionState, SlotStateMachine};
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::slot::{Chunk, CompactionMarks, PartitionState, SlotStateMachine};
 
 /// Size at which a file of received records is completed. A failure loses at most one incomplete file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -216,12 +215,12 @@ impl Staging {
             let within = |chunk: &Chunk| chunk.end > state.start && chunk.first < state.end;
             // The slot's time may have been corrected after the records were stored, here or at the sender, and the correction
             // undone. With the timestamp of the sender's chunk, they are deleted as late as there, and never too early.
-            let cut = |chunk: Chunk| {
+            let trim = |chunk: Chunk| {
                 let end = chunk.end.min(state.end);
                 let timestamp_ms = partition.chunk_timestamp_ms(end - 1).unwrap_or(chunk.timestamp_ms);
                 Chunk { timestamp_ms, ..chunk.part(chunk.first, end) }
             };
-            let chunks: Vec<Chunk> = local.chain(fetched).filter(within).map(cut).collect();
+            let chunks: Vec<Chunk> = local.chain(fetched).filter(within).map(trim).collect();
             assert!(
                 chunks.is_sorted_by(|one, next| one.end <= next.first),
                 "overlapping records in a snapshot"

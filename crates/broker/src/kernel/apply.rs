@@ -3,18 +3,18 @@
 use hcube_consensus::{CommittedEntry, EntryKind, ReadIndex, Restored, Role};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
-use hcube_core::meta::Meta;
-use hcube_core::meta::command::{CommandError, Effect};
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::Meta;
+use hcube_metadata::command::{CommandError, Effect};
+use hcube_protocol::Illness;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::{Answer, Error, TopicInfo};
+use hcube_protocol::slot::{Applied, SlotStateMachine};
 
 use super::Kernel;
 use super::calls::call::{Call, CallId, CallState};
 use super::notice::PeerNotice;
 use super::replicas::{Leadership, PendingCommit};
-use crate::Illness;
-use crate::command::SlotCommand;
-use crate::request::{Answer, Error, TopicInfo};
-use crate::slot::{Applied, SlotStateMachine};
 use crate::start::StartError;
 
 /// Beats after which a former leader no longer waits for its disk before it responds.
@@ -129,6 +129,7 @@ impl Kernel {
 
     /// Completes the calls that wait for this entry.
     fn complete_commits(&mut self, shard: ShardId, entry: &CommittedEntry, result: &Result<Answer, Error>) {
+        // No call waits for an entry of this shard.
         let Some(waiting) = self.replicas.pending_commits.get_mut(&shard) else { return };
         // Calls that wait for earlier entries are already completed.
         // No entry of an earlier term can follow this one.
@@ -188,6 +189,7 @@ impl Kernel {
 
     /// Begins a leadership in this term, or ends it. This is the only place where one ends.
     pub fn set_leadership(&mut self, shard: ShardId, term: Option<u64>) {
+        // There is no local replica, or its role stays the same.
         let Some(leadership) =
             self.replicas.leadership_mut(shard).filter(|leadership| leadership.term != term)
         else {
@@ -269,6 +271,7 @@ impl Kernel {
     }
 
     fn confirmed(&mut self, shard: ShardId, id: CallId) {
+        // The call has ended or was parked since it asked for the confirmation.
         let Some(call) = self.calls.get_mut(id).filter(|call| call.state == CallState::ReadIndex) else {
             return;
         };

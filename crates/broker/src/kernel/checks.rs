@@ -2,12 +2,12 @@
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::{Error, Request, TopicRef};
 
 use super::calls::call::Blocked;
 use super::context::Context;
 use super::replicas::SlotReplica;
-use crate::command::SlotCommand;
-use crate::request::{Error, Request, TopicRef};
 
 impl Context<'_> {
     /// Checks the feature level of a request before it is sent to another node, or served by this one as the leader.
@@ -91,7 +91,7 @@ mod tests {
     use std::sync::Arc;
 
     use hcube_core::ids::TopicId;
-    use hcube_core::meta::Change;
+    use hcube_metadata::Change;
 
     use super::*;
     use crate::kernel::Kernel;

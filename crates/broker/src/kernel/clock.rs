@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Meta;
-
-use crate::Now;
-use crate::slot::SlotStateMachine;
+use hcube_metadata::Meta;
+use hcube_protocol::Now;
+use hcube_protocol::slot::SlotStateMachine;
 
 /// Interval at which a peer sends its clock to each peer that it sends Raft messages to.
 const SEND_EVERY_MS: u64 = 1_000;
@@ -178,9 +177,9 @@ fn agreed_ms(clocks: usize, mut known: Vec<i64>) -> Option<i64> {
 mod tests {
     use hcube_core::ids::TopicId;
     use hcube_core::record::{Batch, BatchProducer, Record};
+    use hcube_protocol::command::SlotCommand;
 
     use super::*;
-    use crate::command::SlotCommand;
 
     const DAY_MS: u64 = 86_400_000;
     const TODAY_MS: u64 = 20_000 * DAY_MS;

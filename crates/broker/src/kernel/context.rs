@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use hcube_consensus::Proposed;
 use hcube_core::ids::{ShardId, Vertex};
 use hcube_core::rng::Rng;
+use hcube_protocol::frame::{ForwardedResponse, FrameFormat};
+use hcube_protocol::request::{Answer, Error, Reply, Request};
+use hcube_protocol::{Action, Frame};
 
 use super::calls::Calls;
 use super::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use super::environment::Environment;
 use super::notice::PeerNotice;
 use super::replicas::{PendingCommit, Replicas};
-use crate::frame::{ForwardedResponse, FrameFormat};
-use crate::request::{Answer, Error, Reply, Request};
-use crate::{Action, Frame};
 
 /// Limit of concurrent calls. Further ones fail with [`Error::Overloaded`].
 const CALLS_MAX: usize = 20_000;
@@ -70,6 +70,7 @@ impl Context<'_> {
     /// Drops a call whose response is no longer needed, here and at the peer that it was forwarded to. Log entries that
     /// it has proposed remain.
     pub fn cancel(&mut self, origin: Origin) {
+        // The response has crossed the cancellation.
         let Some(id) = self.calls.by_origin(origin) else { return };
         if let CallState::Forwarded(to) = self.remove_call(id).state {
             self.actions.push(Action::Send { to, frame: Frame::Cancel(id) });

@@ -1,10 +1,10 @@
 //! Changes of the local records that no entry of the log causes.
 
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::PartitionId;
 
 use super::context::Context;
 use super::notice::PeerNotice;
-use crate::command::PartitionId;
 
 /// Drops the records below an offset, because their deletion is committed. This replica may not have applied it yet.
 pub(crate) fn drop_deleted(cx: &mut Context<'_>, shard: ShardId, partition: PartitionId, end: u64) {

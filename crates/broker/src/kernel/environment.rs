@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::ids::{ConsumerGroupId, NodeId, TopicId, Vertex};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_protocol::request::{DiskSpace, Error, TopicRef};
+use hcube_protocol::{Now, Observations};
 
 use super::calls::call::Blocked;
 use super::clock::Clocks;
 use super::vitals::Vitals;
-use crate::request::{DiskSpace, Error, TopicRef};
-use crate::{Config, Now, Observations};
+use crate::Config;
 
 pub(crate) struct Environment {
     pub config: Config,

@@ -1,9 +1,8 @@
 //! Records that another replica has sent, for a snapshot or for a repair.
 
 use hcube_core::record::{Batch, greatest_timestamp_ms, messages_count};
-
-use crate::request::StoredBatch;
-use crate::slot::{Chunk, ChunkLocation};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::{Chunk, ChunkLocation};
 
 /// The chunk with these batches, without its final location. `None` without batches.
 pub(crate) fn chunk_of(batches: &[StoredBatch]) -> Option<Chunk> {

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use hcube_consensus::Write;
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Vertex};
-use hcube_core::meta::{Founder, Meta, genesis};
+use hcube_core::meta::Founder;
 use hcube_log::{LogPosition, Op, RecoveredShard, Recovery};
+use hcube_metadata::{Meta, genesis};
+use hcube_protocol::{Now, genesis};
 
 use super::Kernel;
 use super::notice::PeerNotice;
-use crate::{Config, Now, start};
+use crate::Config;
 
 /// The metadata of a new cluster with two slots.
 pub(crate) fn founded(peers: u16) -> Meta {
@@ -53,7 +55,7 @@ pub(crate) fn positions_of(write: &Write) -> Vec<LogPosition> {
 impl Kernel {
     /// The only peer of a cluster, which leads all shards.
     pub fn sole() -> Self {
-        let log = first_log(start::genesis_ops(&founded(1), NodeId(1)));
+        let log = first_log(genesis::genesis_ops(&founded(1), NodeId(1)));
         let now = Now { mono_ms: 0, wall_ms: 1_700_000_000_000 };
         let mut kernel =
             Self::start(Config::default(), NodeId(1), &log, |_| unreachable!("the log is empty"), now, 1)

@@ -84,10 +84,11 @@ impl Freshness {
 
 #[cfg(test)]
 mod tests {
+    use hcube_protocol::request::{Pull, StartPosition};
+    use hcube_protocol::{Answer, Error, Event, Request};
+
     use super::*;
     use crate::peer::tests::{TestCluster, batch, publish, pull};
-    use crate::request::{Pull, StartPosition};
-    use crate::{Answer, Error, Event, Request};
 
     /// The ticks of a history, and the limit that it is checked with.
     const TICKS: u64 = 8;

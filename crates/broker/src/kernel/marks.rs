@@ -9,10 +9,9 @@ use bytes::Bytes;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::{LogPosition, Recovery, SegmentPosition};
+use hcube_protocol::command::LostEntries;
+use hcube_protocol::{LogMark, PulseMarks};
 use serde::{Deserialize, Serialize};
-
-use crate::command::LostEntries;
-use crate::{LogMark, PulseMarks};
 
 const RUNS_MAX: usize = 32;
 /// After its start, a peer takes part in no election for this long, unless it has heard all other voters.

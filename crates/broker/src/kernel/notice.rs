@@ -3,11 +3,11 @@
 use hcube_consensus::Envelope;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::SortedFileId;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::request::{Answer, Error};
+use hcube_protocol::transaction::TransactionAnswer;
 
 use super::calls::call::{CallId, Origin, PollKey};
-use crate::command::{PartitionId, SlotCommand};
-use crate::request::{Answer, Error};
-use crate::transaction::TransactionAnswer;
 
 /// The kernel queues notices, and [`crate::Peer`] delivers each to all components before it serves the next call.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(crate) enum PeerNotice {
         partition: PartitionId,
     },
     /// No records in this damaged part are still needed and unreadable, so it can be replaced.
-    Rewrite(crate::damage::DiskPart),
+    Rewrite(hcube_protocol::damage::DiskPart),
     /// The leadership is confirmed for a call, and the state is current.
     Confirmed {
         shard: ShardId,

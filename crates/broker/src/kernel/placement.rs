@@ -3,17 +3,18 @@
 use hcube_consensus::{Envelope, Trust};
 use hcube_core::conf::ConfState;
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::feature;
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_core::meta::{LossCause, Meta, Placement};
-use hcube_core::{feature, meta};
+use hcube_core::meta::LossCause;
 use hcube_log::{Base, Certainty};
+use hcube_metadata::{Meta, Placement};
+use hcube_protocol::command::{LostEntries, SlotCommand};
+use hcube_protocol::genesis::{GENESIS_INDEX, GENESIS_TERM};
+use hcube_protocol::slot::SlotStateMachine;
 
 use super::Kernel;
 use super::notice::PeerNotice;
 use super::replicas::{ReplicaReset, SlotReplica};
-use crate::command::{LostEntries, SlotCommand};
-use crate::slot::SlotStateMachine;
-use crate::start::{GENESIS_INDEX, GENESIS_TERM};
 
 /// How the local replica of a slot changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,7 +159,8 @@ impl Kernel {
 
     /// Whether the shard lost all replicas and restarts empty.
     fn starts_empty(&self, shard: ShardId, epoch: u64) -> bool {
-        let is_total = |loss: &meta::Loss| (loss.shard, loss.epoch, loss.survivor) == (shard, epoch, None);
+        let is_total =
+            |loss: &hcube_metadata::Loss| (loss.shard, loss.epoch, loss.survivor) == (shard, epoch, None);
         self.env.meta.losses.iter().any(is_total)
     }
 
@@ -175,6 +177,7 @@ impl Kernel {
     fn destroy_replica(&mut self, shard: ShardId) {
         self.set_leadership(shard, None);
         self.replicas.shards.destroy(shard);
+        // The metadata has neither a slot's state nor files.
         let Some(replica) = self.replicas.slots.remove(&shard) else { return };
         self.abandon_commits(shard);
         self.notices.push_back(PeerNotice::Destroyed { shard, unused: replica.files.into_keys().collect() });
@@ -184,6 +187,7 @@ impl Kernel {
     /// Replaces the replicas that differ from the others. Call it when Raft has no output.
     fn reset_replicas(&mut self) {
         for ReplicaReset { shard, lost, metadata } in std::mem::take(&mut self.replicas.resets) {
+            // The placement has destroyed the replica since the request.
             let Some(replica) = self.replicas.shards.replica(shard) else { continue };
             // A crash in between then reports the loss twice.
             self.replicas.marks.add_report(shard, lost);
@@ -236,7 +240,7 @@ impl Kernel {
 #[cfg(test)]
 mod tests {
     use hcube_core::ids::NodeId;
-    use hcube_core::meta::Replica;
+    use hcube_metadata::Replica;
 
     use super::*;
     use crate::peer::Peer;

@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{ProducerId, TopicId};
 use hcube_core::record::{Batch, BatchProducer};
-
-use crate::command::{PartitionId, SlotCommand};
-use crate::held::OffsetChanges;
-use crate::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
-use crate::transaction::{
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::held::OffsetChanges;
+use hcube_protocol::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
+use hcube_protocol::transaction::{
     ProducerEpoch, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
 };
 
@@ -132,7 +131,7 @@ impl Proposals {
                 Admission::Refused(error) => return PublishDecision::Refused(error),
             }
         }
-        let next = applied.map_or(0, crate::slot::PartitionState::next_offset);
+        let next = applied.map_or(0, hcube_protocol::slot::PartitionState::next_offset);
         PublishDecision::Append {
             base_offset: pending.map_or(next, |pending| pending.next_offset),
             timestamp_ms,
@@ -328,7 +327,9 @@ impl Proposals {
     /// Removes an applied batch.
     pub fn batch_applied(&mut self, id: PartitionId, base_offset: u64) {
         self.new_producers.remove(&(id, base_offset));
+        // This leader has proposed nothing for the partition.
         let Some(pending) = self.partitions.get_mut(&id) else { return };
+        // An earlier leader has proposed the batch.
         let Some((_, producer)) = pending.batches.remove(&base_offset) else { return };
         let last = pending.producers.get(&producer).and_then(ProducerState::last);
         if last.is_some_and(|last| last.base_offset == base_offset) {

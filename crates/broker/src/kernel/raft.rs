@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use hcube_consensus::{Anomaly, Envelope, Outgoing, Trust};
+use bytes::Bytes;
+use hcube_consensus::{Anomaly, Envelope, Outgoing, Ready, Trust, Write};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::meta::LossCause;
-use hcube_log::Certainty;
+use hcube_log::{Certainty, LogPosition};
+use hcube_protocol::command::{LostEntries, is_publish};
+use hcube_protocol::{Action, Frame, PulseMarks};
 
 use super::Kernel;
 use super::environment::Environment;
 use super::notice::PeerNotice;
-use crate::command::{LostEntries, is_publish};
-use crate::{Action, Frame, PulseMarks};
 
 /// Longest delay in milliseconds before the commit index is sent to followers, if no new entries carry it.
 const COMMIT_BROADCAST_MS: u64 = 4;
@@ -24,6 +25,28 @@ const MESSAGES_CAPACITY: usize = 16;
 const SUSPECT_TICKS: usize = 3;
 
 impl Kernel {
+    /// The output of all shards since the last call.
+    pub fn ready(&mut self) -> Ready {
+        self.replicas.shards.ready()
+    }
+
+    pub fn write_started(&mut self, write: &Write) {
+        self.env.vitals.disk.started(self.env.now.mono_ms, write.number, write.sync);
+        self.replicas.marks.write_started(write.number);
+    }
+
+    pub fn written(&mut self, number: u64, positions: Vec<LogPosition>) {
+        self.env.vitals.disk.finished(self.env.now.mono_ms, number);
+        self.replicas.marks.written(number, &positions);
+        let messages = self.replicas.shards.persisted(number, positions);
+        self.send_raft(messages);
+    }
+
+    /// `None` if the entries for a follower could not be read.
+    pub fn entries_fetched(&mut self, shard: ShardId, token: u64, entries: Option<Vec<Bytes>>) {
+        self.replicas.shards.fetched(shard, token, entries);
+    }
+
     pub fn next_deadline_ms(&self) -> Option<u64> {
         self.replicas.shards.has_unsent_commits().then(|| self.commit_broadcast_ms + COMMIT_BROADCAST_MS)
     }

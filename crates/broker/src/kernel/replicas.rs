@@ -1,31 +1,32 @@
 //! The local replicas: their logs, their replicated state, and which of them lead.
 
+mod files;
+mod findings;
+mod logs;
 mod sources;
 pub(crate) mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_consensus::{Envelope, ProposeError, Proposed, ShardMap, Shards, Trust};
+use hcube_consensus::{Envelope, ShardMap, Shards, Trust};
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_core::history::ShardHistory;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
-use hcube_core::meta::Meta;
-use hcube_core::record::Batch;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::{Base, Certainty, Damage, SortedFileId, SortedFileMeta};
+use hcube_metadata::Meta;
+use hcube_metadata::history::ShardHistory;
+use hcube_protocol::command::{LostEntries, PartitionId};
+use hcube_protocol::merge::FileUsage;
+use hcube_protocol::request::{Answer, ReplicaStatus};
+use hcube_protocol::slot::{DecisionTime, PartitionState, SlotStateMachine};
 
 use self::unreadable::UnreadableRuns;
 use super::calls::call::CallId;
 use super::environment::Environment;
 use super::freshness::Freshness;
-use super::holds::RecordHolds;
+use super::guards::RecordGuards;
 use super::marks::LogMarks;
 use super::proposals::Proposals;
-
-use crate::command::{LostEntries, PartitionId, SlotCommand};
-use crate::merge::FileUsage;
-use crate::request::{Answer, ReplicaStatus};
-use crate::slot::{DecisionTime, PartitionState, SlotStateMachine};
 
 /// A call that waits for its log entry to be applied.
 pub(crate) struct PendingCommit {
@@ -53,7 +54,7 @@ pub(crate) struct Leadership {
     pub proposals: Proposals,
     /// Confirmed reads that wait for an index to be applied.
     pub confirmed_reads: Vec<(u64, CallId)>,
-    pub holds: RecordHolds,
+    pub guards: RecordGuards,
 }
 
 impl Leadership {
@@ -92,7 +93,12 @@ pub(crate) struct SlotReplica {
 }
 
 impl SlotReplica {
-    pub fn new(replica: ReplicaId, slot: SlotStateMachine, files: &[SortedFileMeta], state_id: u64) -> Self {
+    pub(super) fn new(
+        replica: ReplicaId,
+        slot: SlotStateMachine,
+        files: &[SortedFileMeta],
+        state_id: u64,
+    ) -> Self {
         Self {
             replica,
             slot,
@@ -141,34 +147,35 @@ pub(crate) struct Dispute {
     pub is_won: bool,
 }
 
+/// Only the kernel sees the fields. Components change them through the functions in `logs`, `files` and `findings`.
 pub(crate) struct Replicas {
-    pub shards: Shards,
-    pub slots: ShardMap<SlotReplica>,
+    pub(super) shards: Shards,
+    pub(super) slots: ShardMap<SlotReplica>,
     /// Leadership of the metadata shard.
     metadata: Leadership,
     /// The last [`SlotReplica::state_id`] in use.
-    pub last_state_id: u64,
+    pub(super) last_state_id: u64,
     /// Damaged and lost replicas that are not replaced yet.
-    pub lost: Vec<(ShardId, ReplicaId)>,
+    pub(super) lost: Vec<(ShardId, ReplicaId)>,
     /// What the log has lost, until all replicas are trusted again.
-    pub damage: Option<Damage>,
-    pub marks: LogMarks,
+    pub(super) damage: Option<Damage>,
+    pub(super) marks: LogMarks,
     /// Like [`SlotReplica::state_id`]. It changes when the metadata is reset.
-    pub metadata_state_id: u64,
+    pub(super) metadata_state_id: u64,
     /// The shards in which other replicas differ from the local one.
-    pub disputes: BTreeMap<ShardId, Dispute>,
+    pub(super) disputes: BTreeMap<ShardId, Dispute>,
     /// Where the logs of other voters ended when their links opened without a leader, and until which tick that counts.
-    pub voter_logs: BTreeMap<(ShardId, NodeId), ((u64, u64), u64)>,
+    pub(super) voter_logs: BTreeMap<(ShardId, NodeId), ((u64, u64), u64)>,
     /// The kernel executes them before the next write.
-    pub resets: Vec<ReplicaReset>,
+    pub(super) resets: Vec<ReplicaReset>,
     /// Committed entries that did not fit the state of their replica.
-    pub impossible_entries: u64,
+    pub(super) impossible_entries: u64,
     /// Calls that wait for a log entry, by its index. The next leader may still commit it.
-    pub(in crate::kernel) pending_commits: BTreeMap<ShardId, BTreeMap<u64, Vec<PendingCommit>>>,
+    pub(super) pending_commits: BTreeMap<ShardId, BTreeMap<u64, Vec<PendingCommit>>>,
 }
 
 impl Replicas {
-    pub fn new(
+    pub(super) fn new(
         shards: Shards,
         slots: ShardMap<SlotReplica>,
         lost: Vec<(ShardId, ReplicaId)>,
@@ -190,6 +197,47 @@ impl Replicas {
             resets: Vec::new(),
             impossible_entries: 0,
         }
+    }
+
+    pub fn shards(&self) -> &Shards {
+        &self.shards
+    }
+
+    pub fn slots(&self) -> &ShardMap<SlotReplica> {
+        &self.slots
+    }
+
+    pub fn last_state_id(&self) -> u64 {
+        self.last_state_id
+    }
+
+    pub fn metadata_state_id(&self) -> u64 {
+        self.metadata_state_id
+    }
+
+    pub fn lost(&self) -> &[(ShardId, ReplicaId)] {
+        &self.lost
+    }
+
+    pub fn damage(&self) -> Option<&Damage> {
+        self.damage.as_ref()
+    }
+
+    pub fn marks(&self) -> &LogMarks {
+        &self.marks
+    }
+
+    pub fn disputes(&self) -> &BTreeMap<ShardId, Dispute> {
+        &self.disputes
+    }
+
+    pub fn impossible_entries(&self) -> u64 {
+        self.impossible_entries
+    }
+
+    /// Until a lost replica is retired, the placement may still use it, and it must not be created again.
+    pub fn forget_retired(&mut self, meta: &Meta) {
+        self.lost.retain(|(shard, replica)| !meta.is_retired(*shard, *replica));
     }
 
     /// Whether Raft may handle a message. It must not act on a disk that went back, or mix two histories.
@@ -224,7 +272,7 @@ impl Replicas {
     }
 
     /// Call it when a replica that runs loses its trust.
-    pub fn damage_mut(&mut self) -> &mut Damage {
+    pub(super) fn damage_mut(&mut self) -> &mut Damage {
         self.damage.get_or_insert_with(|| Damage {
             positions: Vec::new(),
             shards: BTreeMap::new(),
@@ -259,7 +307,7 @@ impl Replicas {
         if shard == ShardId::META { Some(&self.metadata) } else { Some(&self.slots.get(&shard)?.leadership) }
     }
 
-    pub fn leadership_mut(&mut self, shard: ShardId) -> Option<&mut Leadership> {
+    pub(super) fn leadership_mut(&mut self, shard: ShardId) -> Option<&mut Leadership> {
         if shard == ShardId::META {
             Some(&mut self.metadata)
         } else {
@@ -281,30 +329,9 @@ impl Replicas {
     }
 
     /// A new value for [`SlotReplica::state_id`].
-    pub fn next_state_id(&mut self) -> u64 {
+    pub(super) fn next_state_id(&mut self) -> u64 {
         self.last_state_id += 1;
         self.last_state_id
-    }
-
-    /// Appends a command to a slot's log.
-    pub fn propose_command(
-        &mut self,
-        shard: ShardId,
-        command: &SlotCommand,
-        batch: Option<&Batch>,
-    ) -> Result<Proposed, ProposeError> {
-        if self
-            .slots
-            .get_mut(&shard)
-            .is_some_and(|replica| replica.leadership.holds.delays(&replica.slot, command))
-        {
-            return Err(ProposeError::Dropped);
-        }
-        let proposed = self.shards.propose(shard, command.encode())?;
-        if let Some(replica) = self.slots.get_mut(&shard) {
-            replica.leadership.proposals.proposed(&replica.slot, proposed.index, command, batch);
-        }
-        Ok(proposed)
     }
 
     /// The replicas of a shard that this peer leads.
@@ -325,7 +352,7 @@ impl Replicas {
     }
 
     /// Measures the lag of all replicas, once per tick.
-    pub fn update_freshness(&mut self, env: &Environment) {
+    pub(super) fn update_freshness(&mut self, env: &Environment) {
         let tick = env.ticks;
         for (shard, replica) in self.slots.iter_mut() {
             let indexes = self.shards.indexes(*shard).expect("a replica has a log");

@@ -7,9 +7,12 @@ use bytes::Bytes;
 use hcube_consensus::{CommittedEntry, EntryKind, ShardMap, Shards};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
-use hcube_core::meta::Meta;
 use hcube_core::rng::Rng;
 use hcube_log::{Certainty, Damage, HardState, LogPosition, RecoveredShard, Recovery};
+use hcube_metadata::Meta;
+use hcube_protocol::Now;
+use hcube_protocol::genesis::Invitation;
+use hcube_protocol::slot::SlotStateMachine;
 
 use super::Kernel;
 use super::calls::Calls;
@@ -18,10 +21,8 @@ use super::environment::Environment;
 use super::marks::LogMarks;
 use super::notice::PeerNotice;
 use super::replicas::{Replicas, SlotReplica};
-
-use crate::slot::SlotStateMachine;
-use crate::start::{Invitation, Replay, StartError};
-use crate::{Config, Now, start};
+use crate::Config;
+use crate::start::{self, Replay, StartError};
 
 impl Kernel {
     /// See [`crate::Peer::start`].
@@ -54,6 +55,7 @@ impl Kernel {
         }
         let mut slots = ShardMap::default();
         for (&shard, recovered) in &recovery.shards {
+            // The log names a slot that this hypercube does not have.
             let Some(placement) = meta.placement_of(shard) else { continue };
             if damaged.contains(&shard) {
                 shards.write_tombstone(shard, recovered.replica);
@@ -133,6 +135,7 @@ fn check_replicas(
 ) -> Result<Vec<(ShardId, ReplicaId)>, StartError> {
     let mut lost_replicas = Vec::new();
     for (shard, placement) in meta.shards() {
+        // The shard has no replica on this node.
         let Some(replica) = placement.replica_on(node) else { continue };
         let found = recovery.shards.get(&shard).map(|recovered| recovered.replica);
         let destroyed = recovery.tombstones.contains(&(shard, replica));

@@ -1,50 +1,12 @@
-//! Initial log of a new cluster, and replay of an existing log at startup.
-
-mod invitation;
+//! The replay of an existing log at startup.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use hcube_consensus::{CommittedEntry, EntryKind, Replayed};
 use hcube_core::codec::DecodeError;
-use hcube_core::ids::{NodeId, ReplicaId, ShardId};
-use hcube_core::meta::Meta;
-use hcube_log::{Base, Certainty, HardState, LogPosition, Op, RecoveredShard, Recovery};
-
-pub use invitation::Invitation;
-
-use crate::slot::SlotStateMachine;
-
-/// The log index of each shard's initial state. Entries follow after it.
-pub const GENESIS_INDEX: u64 = 1;
-/// The term of the initial state.
-pub const GENESIS_TERM: u64 = 1;
-
-/// The initial log content of a founding member.
-///
-/// # Panics
-/// If the hypercube is restored from an archive. Its slots must not begin empty.
-pub fn genesis_ops(meta: &Meta, node: NodeId) -> Vec<Op> {
-    assert!(meta.archive.source.is_none(), "the founder of a restored hypercube downloads its replicas");
-    founder_ops(meta, node, |_| genesis_base(SlotStateMachine::default().encode()))
-}
-
-fn genesis_base(state: Bytes) -> Base {
-    Base { index: GENESIS_INDEX, term: GENESIS_TERM, state, ..Base::default() }
-}
-
-/// The initial log content of a founding member whose slots have these bases, except for their configurations.
-pub fn founder_ops(meta: &Meta, node: NodeId, mut slot: impl FnMut(ShardId) -> Base) -> Vec<Op> {
-    let mut ops = Vec::new();
-    for (shard, placement) in meta.shards() {
-        let Some(replica) = placement.replica_on(node) else { continue };
-        let base = if shard == ShardId::META { genesis_base(meta.encode()) } else { slot(shard) };
-        let hard_state = HardState { term: base.term, vote: 0, commit: base.index };
-        ops.push(Op::Base { shard, replica, base: Base { conf: placement.conf(), ..base } });
-        ops.push(Op::HardState { shard, hard_state });
-    }
-    ops
-}
+use hcube_core::ids::{ReplicaId, ShardId};
+use hcube_log::{Certainty, LogPosition, RecoveredShard, Recovery};
 
 /// Why a peer cannot start from its log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,11 +5,11 @@ use hcube_consensus::Proposed;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::Answer;
 
 use super::calls::call::CallId;
 use super::context::Context;
-use crate::command::SlotCommand;
-use crate::request::Answer;
 
 /// How a leader handles a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

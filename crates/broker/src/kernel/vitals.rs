@@ -9,11 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::NodeId;
+use hcube_protocol::{Frame, Illness, LinkQuality, Observations, ObservedPeer, Pulse};
 
 use self::disk::DiskMeter;
 use self::link::LinkMeter;
-use crate::Frame;
-use crate::protocol::observations::{Illness, LinkQuality, Observations, ObservedPeer, Pulse};
 
 /// The first tick after this many milliseconds is a beat.
 const BEAT_MS: u64 = 180;

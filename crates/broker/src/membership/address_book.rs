@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hcube_core::codec::{DecodeError, Reader, Writer};
 use hcube_core::ids::NodeId;
 use hcube_core::limits;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 
 /// Reports about the same link differ by the time that they were on the way. Newer contacts differ by more.
 const TRANSIT_MS: u64 = 1_000;
@@ -116,7 +116,8 @@ pub fn decode(bytes: Bytes) -> Result<Vec<PeerAddress>, DecodeError> {
 #[cfg(test)]
 mod tests {
     use hcube_core::ids::{ClusterId, Incarnation, Vertex};
-    use hcube_core::meta::{Founder, genesis};
+    use hcube_core::meta::Founder;
+    use hcube_metadata::genesis;
     use proptest::prelude::*;
 
     use super::*;

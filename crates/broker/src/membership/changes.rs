@@ -2,12 +2,13 @@
 
 use hcube_core::ids::{Incarnation, NodeId, ShardId};
 use hcube_core::limits;
-use hcube_core::meta::{Change, ChangeError, MetaCommand, NewMember, Topic};
+use hcube_core::meta::change::NewMember;
+use hcube_metadata::{Change, ChangeError, MetaCommand, Topic};
+use hcube_protocol::request::{Error, Request};
 
 use crate::kernel::calls::call::Blocked;
 use crate::kernel::context::Context;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Error, Request};
 
 /// Decides how to handle a change of the metadata.
 pub(crate) fn metadata_step(cx: &Context<'_>, request: &Request) -> Result<LeaderStep, Blocked> {

@@ -6,7 +6,7 @@
 use hcube_consensus::{ConfStep, Follower};
 use hcube_core::conf::ConfState;
 use hcube_core::ids::ReplicaId;
-use hcube_core::meta::Placement;
+use hcube_metadata::Placement;
 
 /// Entries that a replica may lag behind when it becomes a voter or the leader.
 pub(crate) const LAG_MAX: u64 = 64;
@@ -127,7 +127,7 @@ pub(crate) fn next_action(view: &ConfView<'_>) -> ConfAction {
 #[cfg(test)]
 mod tests {
     use hcube_core::ids::NodeId;
-    use hcube_core::meta::Replica;
+    use hcube_metadata::Replica;
 
     use super::*;
 

@@ -1,40 +1,39 @@
-//! Forced recovery of the metadata shard with this peer as its only voter, see [`crate::recovery`].
+//! Forced recovery of the metadata shard with this peer as its only voter, see [`hcube_protocol::recovery`].
 
 use hcube_consensus::{ProposeError, Trust};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta;
-use hcube_core::meta::{Change, ChangeError, Changed, Meta};
+use hcube_metadata::{Change, ChangeError, Changed, Meta};
+use hcube_protocol::recovery::MetadataStatus;
+use hcube_protocol::request::{Answer, Error};
 
 use crate::kernel::calls::call::CallId;
 use crate::kernel::context::Context;
-use crate::recovery::MetadataStatus;
-use crate::request::{Answer, Error};
 
 /// The state of the local replica of the metadata shard.
 pub(crate) fn metadata_status(cx: &Context<'_>) -> Option<MetadataStatus> {
     let shard = ShardId::META;
-    let replica = cx.replicas.shards.replica(shard)?;
-    let conf = cx.replicas.shards.conf(shard)?;
+    let replica = cx.replicas.shards().replica(shard)?;
+    let conf = cx.replicas.shards().conf(shard)?;
     let links: Vec<NodeId> = cx.env.connected_nodes().collect();
-    let has_floors = cx.env.meta.feature_level >= feature::LOSSES;
-    let floor = match cx.replicas.shards.trust(shard) {
+    let has_least_logs = cx.env.meta.feature_level >= feature::LOSSES;
+    let least_log = match cx.replicas.shards().trust(shard) {
         Trust::Full => (0, 0),
-        Trust::Fenced { floor, .. } => floor,
+        Trust::Fenced { least_log, .. } => least_log,
         Trust::Silent => (u64::MAX, u64::MAX),
     };
     Some(MetadataStatus {
         replica,
         epoch: cx.env.meta.epoch,
-        leader: cx.replicas.shards.role(shard).and_then(|role| role.leader),
+        leader: cx.replicas.shards().role(shard).and_then(|role| role.leader),
         in_configuration: conf.contains(replica),
-        voters: if floor == (0, 0) || has_floors {
+        voters: if least_log == (0, 0) || has_least_logs {
             [conf.voters.clone(), conf.voters_outgoing.clone()]
         } else {
             Default::default()
         },
-        floor: if has_floors { floor } else { (0, 0) },
-        last: (cx.replicas.shards.last_term(shard)?, cx.replicas.shards.indexes(shard)?.last),
+        least_log: if has_least_logs { least_log } else { (0, 0) },
+        last: (cx.replicas.shards().last_term(shard)?, cx.replicas.shards().indexes(shard)?.last),
         members: cx.env.meta.present().map(|member| member.node).collect(),
         unknown_nodes: links.iter().copied().filter(|node| cx.env.meta.predates(*node)).collect(),
         links,
@@ -61,8 +60,8 @@ pub(crate) fn force_metadata(cx: &mut Context<'_>, id: CallId, lost: &[NodeId], 
         }
         None => {
             let change = Change::RecoverMetadata { survivor: cx.env.node, lost: lost.to_vec() };
-            let command = meta::MetaCommand::Change(change).encode();
-            match cx.replicas.shards.force_sole_voter_with(shard, version + 1, command) {
+            let command = hcube_metadata::MetaCommand::Change(change);
+            match cx.replicas.force_metadata(version + 1, &command) {
                 Ok(proposed) => return cx.await_commit(id, shard, proposed, None),
                 Err(ProposeError::Dropped) => ChangeError::Stale { shard, version },
                 Err(_) => ChangeError::Placement(shard),

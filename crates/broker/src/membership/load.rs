@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use hcube_core::ids::ShardId;
-use hcube_core::load::{LoadReport, PartitionLoad, SlotLoad, Traffic};
+use hcube_core::load::Traffic;
+use hcube_metadata::load::{LoadReport, PartitionLoad, SlotLoad};
+use hcube_protocol::Now;
+use hcube_protocol::command::{PartitionId, SlotCommand};
 
-use crate::Now;
-use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 
@@ -69,7 +70,7 @@ impl LoadMeter {
                 self.complete.drain(..self.complete.len().saturating_sub(MEASUREMENTS));
             }
             PeerNotice::Applied { shard, command: SlotCommand::Publish { partition, batch, .. }, .. }
-                if cx.replicas.slots[shard].leadership.ready =>
+                if cx.replicas.slots()[shard].leadership.ready =>
             {
                 self.count(*shard, *partition, batch.len())
             }
@@ -79,7 +80,7 @@ impl LoadMeter {
 
     pub fn load_report(&self, cx: &Context<'_>) -> LoadReport {
         let mut slots = BTreeMap::<ShardId, (u64, Traffic)>::new();
-        for (shard, replica) in cx.replicas.slots.iter() {
+        for (shard, replica) in cx.replicas.slots().iter() {
             slots.entry(*shard).or_default().0 =
                 replica.slot.partitions().map(|(_, state)| state.remaining_bytes()).sum();
         }

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::load::{LoadBalancer, LoadReport};
-use hcube_core::meta::Change;
-use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer};
-use hcube_core::{feature, meta};
+use hcube_metadata::Change;
+use hcube_metadata::load::{LoadBalancer, LoadReport};
+use hcube_metadata::rebalancer::{MoveLimits, Rebalancer};
+use hcube_protocol::request::{Answer, Request};
 
 use super::load::MEASUREMENTS;
 use super::reporter::Reporter;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::request::{Answer, Request};
 
 /// Ticks between two runs of the rebalancer.
 const REBALANCER_TICKS: u64 = 2;
@@ -54,7 +54,7 @@ impl Planner {
 
     /// Plans the next moves.
     fn rebalance(&mut self, cx: &mut Context<'_>) {
-        let applied = cx.replicas.shards.indexes(ShardId::META).map_or(0, |indexes| indexes.applied);
+        let applied = cx.replicas.shards().indexes(ShardId::META).map_or(0, |indexes| indexes.applied);
         let busy = self.proposed_index.is_some_and(|index| index > applied);
         if busy || cx.env.ticks < self.rebalanced_tick + REBALANCER_TICKS {
             return;
@@ -63,8 +63,8 @@ impl Planner {
         // Without a valid plan nothing moves. The status of a drain shows the reason.
         let Ok(changes) = self.rebalancer.next(&cx.env.meta, MoveLimits::default()) else { return };
         for change in changes {
-            let command = meta::MetaCommand::Change(change);
-            if let Ok(proposed) = cx.replicas.shards.propose(ShardId::META, command.encode()) {
+            let command = hcube_metadata::MetaCommand::Change(change);
+            if let Ok(proposed) = cx.replicas.propose_metadata(command.encode()) {
                 self.proposed_index = Some(proposed.index);
             }
         }

@@ -2,30 +2,30 @@
 
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_core::meta::Placement;
+use hcube_metadata::Placement;
+use hcube_protocol::request::SlotStatus;
 
 use crate::kernel::context::Context;
 use crate::kernel::replicas::SlotReplica;
-use crate::request::SlotStatus;
 
 /// Status of the local slot replicas, ordered by slot.
 pub(crate) fn slot_statuses(cx: &Context<'_>) -> Vec<SlotStatus> {
     let status = |(shard, replica): (&ShardId, &SlotReplica)| {
-        let indexes = cx.replicas.shards.indexes(*shard)?;
-        let conf = cx.replicas.shards.conf(*shard)?;
+        let indexes = cx.replicas.shards().indexes(*shard)?;
+        let conf = cx.replicas.shards().conf(*shard)?;
         let in_sync = indexes.applied > 0 && indexes.applied >= indexes.commit;
         Some(SlotStatus {
             slot: shard.slot()?,
             bytes: replica.slot.partitions().map(|(_, state)| state.bytes()).sum(),
             leads: cx.replicas.leads(*shard),
             in_sync,
-            in_configuration: conf.contains(cx.replicas.shards.replica(*shard)?),
+            in_configuration: conf.contains(cx.replicas.shards().replica(*shard)?),
             // A lagging replica may not have the current configuration.
             lost_majority: in_sync && has_lost_majority(cx, *shard, conf),
-            last: (cx.replicas.shards.last_term(*shard)?, indexes.last),
+            last: (cx.replicas.shards().last_term(*shard)?, indexes.last),
         })
     };
-    cx.replicas.slots.iter().filter_map(status).collect()
+    cx.replicas.slots().iter().filter_map(status).collect()
 }
 
 /// Whether at least half of the voters of a configuration are on lost disks.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use hcube_core::ids::ShardId;
-use hcube_core::meta::Change;
+use hcube_metadata::Change;
+use hcube_protocol::request::Request;
 
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::request::Request;
 
 /// Ticks after which a report is repeated if the metadata does not show the change yet.
 const REPORT_TICKS: u64 = 10;

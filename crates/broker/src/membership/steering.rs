@@ -1,10 +1,9 @@
 //! The leader of a shard brings its configuration to the placement, and passes the leadership to the best replica.
 
-use bytes::Bytes;
 use hcube_consensus::{Follower, ProposeError};
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{ReplicaId, ShardId};
-use hcube_core::meta::{Change, Placement};
+use hcube_metadata::{Change, Placement};
 
 use super::conf_step::{ConfAction, ConfView, next_action};
 use super::reporter::Reporter;
@@ -67,12 +66,13 @@ impl Steering {
             && cx.env.links.contains_key(&placement.leader)
             && cx.env.vitals.may_lead(placement.leader)
             && cx.env.vitals.is_steady(placement.leader);
+        // This peer is the preferred leader, or that one cannot lead now.
         let Some(preferred) =
             placement.replica_on(placement.leader).filter(|_| is_due && placement.leader != cx.env.node)
         else {
             return;
         };
-        let shards = &cx.replicas.shards;
+        let shards = cx.replicas.shards();
         let last = shards.indexes(shard).expect("a leader has a log").last;
         let has_caught_up = |follower: Follower| {
             follower.replica == preferred && follower.active && follower.matched + TRANSFER_LAG_MAX >= last
@@ -83,7 +83,7 @@ impl Steering {
             && !shards.is_transferring(shard)
             && shards.ids().filter(|other| shards.is_transferring(*other)).count() < TRANSFERS_MAX
         {
-            cx.replicas.shards.transfer(shard, preferred);
+            cx.replicas.transfer_leadership(shard, preferred);
             // During a transfer the shard cannot accept proposals, so it is not repeated at once.
             self.since_tick = cx.env.ticks;
         }
@@ -91,13 +91,13 @@ impl Steering {
 
     fn step_configuration(&mut self, cx: &mut Context<'_>, shard: ShardId) {
         if !cx.replicas.is_ready_leader(shard)
-            || cx.replicas.shards.has_pending_conf_change(shard)
-            || cx.replicas.shards.is_transferring(shard)
+            || cx.replicas.shards().has_pending_conf_change(shard)
+            || cx.replicas.shards().is_transferring(shard)
         {
             return;
         }
         let placement = cx.env.meta.placement_of(shard).expect("each shard is placed");
-        let conf = cx.replicas.shards.conf(shard).expect("a leader has a configuration");
+        let conf = cx.replicas.shards().conf(shard).expect("a leader has a configuration");
         if placement.settled && *conf == placement.conf() {
             self.empty_entry = None;
             return;
@@ -106,10 +106,10 @@ impl Steering {
         match self.conf_step(cx, shard, placement, conf) {
             ConfAction::Done if !placement.settled => self.report_settled(cx, shard, version),
             ConfAction::Done | ConfAction::Wait => {}
-            ConfAction::TransferLeadership(replica) => cx.replicas.shards.transfer(shard, replica),
+            ConfAction::TransferLeadership(replica) => cx.replicas.transfer_leadership(shard, replica),
             ConfAction::ProposeEmptyEntry => _ = self.empty_entry(cx, shard, version, false),
             ConfAction::Propose(step) => {
-                match cx.replicas.shards.propose_conf(shard, &step, version) {
+                match cx.replicas.propose_conf(shard, &step, version) {
                     // The next step follows when this one is applied, or on the next tick.
                     Ok(_)
                     | Err(ProposeError::Dropped | ProposeError::NotLeader | ProposeError::NoReplica) => {}
@@ -128,10 +128,10 @@ impl Steering {
         placement: &Placement,
         conf: &ConfState,
     ) -> ConfAction {
-        let own = cx.replicas.shards.replica(shard).expect("a leader has a replica");
-        let conf_version = cx.replicas.slots.get(&shard).map_or(0, |replica| replica.slot.conf_version());
-        let last = cx.replicas.shards.indexes(shard).map_or(0, |indexes| indexes.last);
-        let followers = cx.replicas.shards.followers(shard);
+        let own = cx.replicas.shards().replica(shard).expect("a leader has a replica");
+        let conf_version = cx.replicas.slots().get(&shard).map_or(0, |replica| replica.slot.conf_version());
+        let last = cx.replicas.shards().indexes(shard).map_or(0, |indexes| indexes.last);
+        let followers = cx.replicas.shards().followers(shard);
         let empty_entry = self.known_empty_entry(placement.version, false).map(|entry| entry.index);
         let sync_before_removal = shard == ShardId::META;
         next_action(&ConfView {
@@ -153,12 +153,13 @@ impl Steering {
     /// failure, still needs the votes of the old replicas to become the leader. So the leader writes an empty entry
     /// after the change. Where that entry is durable, so is the commit index before it.
     fn report_settled(&mut self, cx: &mut Context<'_>, shard: ShardId, version: u64) {
+        // The entry was dropped, and the next tick proposes it again.
         let Some(settling) = self.empty_entry(cx, shard, version, true) else { return };
-        if cx.replicas.shards.indexes(shard).is_none_or(|indexes| indexes.applied < settling.index) {
+        if cx.replicas.shards().indexes(shard).is_none_or(|indexes| indexes.applied < settling.index) {
             return;
         }
-        let followers = cx.replicas.shards.followers(shard);
-        let voters = cx.replicas.shards.conf(shard).map_or(&[][..], |conf| &conf.voters);
+        let followers = cx.replicas.shards().followers(shard);
+        let voters = cx.replicas.shards().conf(shard).map_or(&[][..], |conf| &conf.voters);
         let is_voter = |follower: &&Follower| voters.contains(&follower.replica);
         let behind = followers.iter().filter(is_voter).any(|f| f.active && f.matched < settling.index);
         if !behind && cx.env.ticks >= settling.tick + COMMIT_KNOWN_TICKS {
@@ -178,7 +179,7 @@ impl Steering {
         if known.is_none() {
             self.empty_entry = None;
             // If the proposal is dropped, the next tick repeats it.
-            if let Ok(proposed) = cx.replicas.shards.propose(shard, Bytes::new()) {
+            if let Ok(proposed) = cx.replicas.propose_empty(shard) {
                 let entry = EmptyEntry { version, settling, tick: cx.env.ticks, index: proposed.index };
                 self.empty_entry = Some(entry);
             }
@@ -193,11 +194,11 @@ impl Steering {
 
     /// Transfers the leadership if this peer's disk slows the shard down.
     fn watch_disk_lag(&mut self, cx: &mut Context<'_>, shard: ShardId) {
-        let own = cx.replicas.shards.replica(shard).expect("a leader has a replica");
-        let commit = cx.replicas.shards.indexes(shard).expect("a leader has a log").commit;
+        let own = cx.replicas.shards().replica(shard).expect("a leader has a replica");
+        let commit = cx.replicas.shards().indexes(shard).expect("a leader has a log").commit;
         let matched: Vec<_> = cx
             .replicas
-            .shards
+            .shards()
             .followers(shard)
             .iter()
             .map(|follower| (follower.replica, follower.matched))
@@ -205,9 +206,9 @@ impl Steering {
         if self.disk_lag.update(own, &matched, commit, cx.env.ticks) {
             self.disk_lag.reset(own);
             if let Some(best) = healthy_successor(cx, shard)
-                .filter(|_| !cx.env.vitals.is_overloaded() && !cx.replicas.shards.is_transferring(shard))
+                .filter(|_| !cx.env.vitals.is_overloaded() && !cx.replicas.shards().is_transferring(shard))
             {
-                cx.replicas.shards.transfer(shard, best);
+                cx.replicas.transfer_leadership(shard, best);
             }
         }
     }
@@ -221,7 +222,7 @@ pub(crate) fn best_successor(cx: &Context<'_>, shard: ShardId) -> Option<Replica
 /// A successor that is well, has caught up, and remains a voter.
 pub(crate) fn healthy_successor(cx: &Context<'_>, shard: ShardId) -> Option<ReplicaId> {
     let voters = &cx.env.meta.placement_of(shard)?.voters;
-    let commit = cx.replicas.shards.indexes(shard)?.commit;
+    let commit = cx.replicas.shards().indexes(shard)?.commit;
     successor(cx, shard, |follower| {
         follower.matched + TRANSFER_LAG_MAX >= commit
             && voters.iter().any(|voter| voter.id == follower.replica && cx.env.vitals.may_lead(voter.node))
@@ -230,7 +231,7 @@ pub(crate) fn healthy_successor(cx: &Context<'_>, shard: ShardId) -> Option<Repl
 
 /// The connected voter with the most complete log, among those that are suitable.
 fn successor(cx: &Context<'_>, shard: ShardId, is_suitable: impl Fn(&Follower) -> bool) -> Option<ReplicaId> {
-    let conf = cx.replicas.shards.conf(shard)?;
+    let conf = cx.replicas.shards().conf(shard)?;
     let placement = cx.env.meta.placement_of(shard)?;
     let nodes = placement.nodes();
     let reachable = |follower: &Follower| {
@@ -238,7 +239,7 @@ fn successor(cx: &Context<'_>, shard: ShardId, is_suitable: impl Fn(&Follower) -
     };
     let preferred = placement.replica_on(placement.leader);
     cx.replicas
-        .shards
+        .shards()
         .followers(shard)
         .into_iter()
         .filter(|follower| conf.voters.contains(&follower.replica) && follower.active && reachable(follower))

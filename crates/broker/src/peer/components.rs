@@ -65,7 +65,7 @@ impl Components {
             router: Router::default(),
             reads: Reads::default(),
             repair: Repair::new(&kernel.replicas),
-            files: Files::new(kernel.replicas.slots.keys().copied()),
+            files: Files::new(kernel.replicas.slots().keys().copied()),
             hosted: Hosted::new(kafka_groups_topic()),
             archiving: Archiving::default(),
             membership: OwnMembership::default(),
@@ -104,7 +104,7 @@ impl Components {
             PeerNotice::Tick | PeerNotice::Review | PeerNotice::TopicsDeleted => {
                 // Raft may have ended a leadership that the kernel has not reported yet.
                 let led: Vec<_> =
-                    cx.replicas.shards.ids().filter(|shard| cx.replicas.is_ready_leader(*shard)).collect();
+                    cx.replicas.shards().ids().filter(|shard| cx.replicas.is_ready_leader(*shard)).collect();
                 led.into_iter().for_each(|shard| self.notify_leader(cx, shard, notice));
             }
             _ => notice.shard().into_iter().for_each(|shard| self.notify_leader(cx, shard, notice)),

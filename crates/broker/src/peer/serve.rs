@@ -2,9 +2,10 @@
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::{LostEntries, SlotCommand};
+use hcube_protocol::request::{Answer, Error, NodeReport, Request, ServedBy};
 
 use super::components::Components;
-use crate::command::{LostEntries, SlotCommand};
 use crate::files::retention::purge_step;
 use crate::kernel::calls::call::{Blocked, CallId, CallState};
 use crate::kernel::context::Context;
@@ -18,7 +19,6 @@ use crate::queues::consume_step;
 use crate::queues::position::{describe_group, group_summaries};
 use crate::reads::copies::fetch_records;
 use crate::reads::describe::describe_state;
-use crate::request::{Answer, Error, NodeReport, Request, ServedBy};
 use crate::transactions::coordination::{list_transactions, query_transaction};
 use crate::transactions::participation::end_step;
 
@@ -163,7 +163,7 @@ impl Components {
             Request::ReportLoss { lost, .. } => {
                 let is_unknown = lost.offsets == LostEntries::UNKNOWN_OFFSETS;
                 let offsets = if is_unknown {
-                    cx.replicas.slots[&shard].slot.unknown_offsets(cx.env.now.wall_ms)
+                    cx.replicas.slots()[&shard].slot.unknown_offsets(cx.env.now.wall_ms)
                 } else {
                     lost.offsets
                 };
@@ -232,7 +232,7 @@ impl Components {
                     Ok(self.leader(shard).coordination.resume_commits(cx, shard, pause))
                 }
                 request
-                    if cx.replicas.slots.get(&shard).is_some_and(|replica| {
+                    if cx.replicas.slots().get(&shard).is_some_and(|replica| {
                         crate::lists::must_wait(request, &replica.slot, cx.actions)
                     }) =>
                 {
@@ -240,12 +240,7 @@ impl Components {
                 }
                 request => {
                     if let Request::TimeIndex { topic, partition, learned: Some(span) } = request {
-                        cx.replicas
-                            .slots
-                            .get_mut(&shard)
-                            .expect("a leader has a replica")
-                            .slot
-                            .learn_time_span((topic.id, *partition), span);
+                        cx.replicas.learn_time_span(shard, (topic.id, *partition), span);
                     }
                     self.read_state(cx, shard, request)
                 }

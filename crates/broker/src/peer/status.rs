@@ -6,13 +6,13 @@ use std::sync::Arc;
 use hcube_consensus::Indexes;
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{Incarnation, NodeId, ReplicaId, ShardId, Vertex};
-use hcube_core::meta::{Meta, Placement};
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::{Meta, Placement};
+use hcube_protocol::Observations;
+use hcube_protocol::genesis::Invitation;
 
 use super::Peer;
-use crate::Observations;
 use crate::files::compaction::CompactionCounts;
-use crate::start::Invitation;
 use crate::transactions::participation::OldestTransaction;
 
 /// Status of a peer.
@@ -41,7 +41,7 @@ pub struct Status {
     pub slots_ahead_ms: u64,
     /// Shards that are receiving a snapshot.
     pub restoring: Vec<ShardId>,
-    /// The largest [`crate::slot::SlotStateMachine::state_bytes`]; the limit is
+    /// The largest [`hcube_protocol::slot::SlotStateMachine::state_bytes`]; the limit is
     /// [`crate::Config::slot_state_bytes_max`].
     pub state_bytes_max: usize,
     /// Number of sorted files.
@@ -51,7 +51,7 @@ pub struct Status {
     /// Size of the deleted records in sorted files.
     pub dead_bytes: u64,
     pub compactions: CompactionCounts,
-    pub damage: crate::damage::DamageReport,
+    pub damage: hcube_protocol::damage::DamageReport,
     /// Whether a shard with a local replica cannot continue until a loss is accepted.
     pub awaits_administrator: bool,
     /// How long the oldest decision to compact has been waiting for this peer, in milliseconds.
@@ -89,10 +89,10 @@ impl Peer {
         let shards: BTreeMap<ShardId, ShardStatus> = self
             .kernel
             .replicas
-            .shards
+            .shards()
             .ids()
             .filter_map(|shard| {
-                let role = self.kernel.replicas.shards.role(shard)?;
+                let role = self.kernel.replicas.shards().role(shard)?;
                 let lagging = if role.leads {
                     self.kernel
                         .replicas
@@ -103,7 +103,7 @@ impl Peer {
                 } else {
                     0
                 };
-                let indexes = self.kernel.replicas.shards.indexes(shard)?;
+                let indexes = self.kernel.replicas.shards().indexes(shard)?;
                 let (term, leader) = (role.term, role.leader);
                 let retention_ms = self.kernel.replicas.retention_ms(shard).filter(|_| role.leads);
                 let is_fresh = self.kernel.replicas.can_read(shard)
@@ -139,14 +139,14 @@ impl Peer {
             state_bytes_max: self
                 .kernel
                 .replicas
-                .slots
+                .slots()
                 .values()
                 .map(|replica| replica.slot.state_bytes())
                 .max()
                 .unwrap_or_default(),
-            sorted_files: self.kernel.replicas.slots.values().map(|replica| replica.files.len()).sum(),
-            live_bytes: self.kernel.replicas.slots.values().map(|replica| replica.live_bytes).sum(),
-            dead_bytes: self.kernel.replicas.slots.values().map(|replica| replica.dead_bytes).sum(),
+            sorted_files: self.kernel.replicas.slots().values().map(|replica| replica.files.len()).sum(),
+            live_bytes: self.kernel.replicas.slots().values().map(|replica| replica.live_bytes).sum(),
+            dead_bytes: self.kernel.replicas.slots().values().map(|replica| replica.dead_bytes).sum(),
             compactions: self.parts.files.compactions.counts,
             compaction_behind_ms: self
                 .parts
@@ -160,7 +160,7 @@ impl Peer {
             leads: self
                 .kernel
                 .replicas
-                .shards
+                .shards()
                 .ids()
                 .filter(|shard| self.kernel.replicas.leads(*shard))
                 .count(),
@@ -170,7 +170,7 @@ impl Peer {
     fn arriving(&self) -> BTreeMap<ShardId, Vec<NodeId>> {
         let moving = self.kernel.env.meta.shards().filter(|(_, placement)| !placement.settled);
         let of_shard = |(shard, placement): (ShardId, &Placement)| {
-            let conf = self.kernel.replicas.shards.conf(shard)?;
+            let conf = self.kernel.replicas.shards().conf(shard)?;
             let voters = placement.voters.iter().filter(|voter| !conf.voters.contains(&voter.id));
             let learners = placement.learners.iter().filter(|learner| !conf.learners.contains(&learner.id));
             Some((shard, voters.chain(learners).map(|replica| replica.node).collect()))
@@ -180,26 +180,26 @@ impl Peer {
 
     /// The configuration of a shard, as applied by the local replica.
     pub fn conf(&self, shard: ShardId) -> Option<&ConfState> {
-        self.kernel.replicas.shards.conf(shard)
+        self.kernel.replicas.shards().conf(shard)
     }
 
     /// The commit indexes of all local replicas.
     pub fn commit_indexes(&self) -> impl Iterator<Item = (ShardId, u64)> {
         self.kernel
             .replicas
-            .shards
+            .shards()
             .ids()
-            .filter_map(|shard| Some((shard, self.kernel.replicas.shards.indexes(shard)?.commit)))
+            .filter_map(|shard| Some((shard, self.kernel.replicas.shards().indexes(shard)?.commit)))
     }
 
     /// The log indexes of the local replica of a shard.
     pub fn indexes(&self, shard: ShardId) -> Option<Indexes> {
-        self.kernel.replicas.shards.indexes(shard)
+        self.kernel.replicas.shards().indexes(shard)
     }
 
     /// The local replica of a shard.
     pub fn replica(&self, shard: ShardId) -> Option<ReplicaId> {
-        self.kernel.replicas.shards.replica(shard)
+        self.kernel.replicas.shards().replica(shard)
     }
 
     /// Members, placement and topics, as applied by this peer.
@@ -208,24 +208,24 @@ impl Peer {
     }
 
     /// The state of a slot on this peer.
-    pub fn slot(&self, shard: ShardId) -> Option<&crate::slot::SlotStateMachine> {
-        self.kernel.replicas.slots.get(&shard).map(|replica| &replica.slot)
+    pub fn slot(&self, shard: ShardId) -> Option<&hcube_protocol::slot::SlotStateMachine> {
+        self.kernel.replicas.slots().get(&shard).map(|replica| &replica.slot)
     }
 
     /// Whether the local replica of a shard has forgotten nothing through damage.
     pub fn is_trusted(&self, shard: ShardId) -> bool {
-        self.kernel.replicas.shards.trust(shard) == hcube_consensus::Trust::Full
+        self.kernel.replicas.shards().trust(shard) == hcube_consensus::Trust::Full
     }
 
     /// The Raft role of the local replica of a shard.
     pub fn role(&self, shard: ShardId) -> Option<hcube_consensus::Role> {
-        self.kernel.replicas.shards.role(shard)
+        self.kernel.replicas.shards().role(shard)
     }
 
     /// The invitation for a new member, if the metadata has a member with this incarnation.
     pub fn invitation(&self, incarnation: Incarnation) -> Option<Invitation> {
         let member =
             self.kernel.env.meta.members.values().find(|member| member.incarnation == incarnation)?;
-        Invitation::new(&self.kernel.env.meta, &self.kernel.replicas.shards, member.node)
+        Invitation::new(&self.kernel.env.meta, self.kernel.replicas.shards(), member.node)
     }
 }

@@ -7,13 +7,14 @@ use hcube_core::ids::{NodeId, ProducerId, ShardId, TopicId, Vertex};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, slot_of};
 use hcube_log::{LogPosition, SortedFileId};
+use hcube_protocol::request::{Pull, Reply, StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Action, Answer, BatchSource, Error, Event, Now, ReadPlan, Request, RequestId, genesis};
 
+use crate::Config;
 use crate::kernel::calls::call::{Blocked, Call, Origin};
 use crate::kernel::fixture::{first_log, founded, positions_of};
 use crate::kernel::step::LeaderStep;
 use crate::peer::Peer;
-use crate::request::{Pull, Reply, StartPosition, StoredBatch, TopicRef};
-use crate::{Action, Answer, BatchSource, Config, Error, Event, Now, ReadPlan, Request, RequestId, start};
 
 /// Peers in memory. Each write is durable at once, and links deliver all frames in order.
 pub(crate) struct TestCluster {
@@ -22,7 +23,7 @@ pub(crate) struct TestCluster {
     /// Nodes whose frames are lost, although their links look healthy.
     pub isolated: BTreeSet<NodeId>,
     pub replies: BTreeMap<RequestId, Reply>,
-    pub watched: Vec<crate::LocalRecords>,
+    pub watched: Vec<hcube_protocol::LocalRecords>,
     pub removed_files: Vec<SortedFileId>,
     last_request: u64,
 }
@@ -60,7 +61,7 @@ impl TestCluster {
         let meta = founded(peers);
         let now = Now { mono_ms: 0, wall_ms: 1_700_000_000_000 };
         let start = |node: &NodeId| {
-            let recovery = first_log(start::genesis_ops(&meta, *node));
+            let recovery = first_log(genesis::genesis_ops(&meta, *node));
             let read = |_: LogPosition| -> std::io::Result<Bytes> { panic!("the log is empty") };
             (*node, Peer::start(Config::default(), *node, &recovery, read, now, node.0).unwrap())
         };
@@ -185,7 +186,7 @@ impl TestCluster {
     /// A node with a replica of the shard that does not lead it.
     pub fn follower(&self, shard: ShardId) -> NodeId {
         let follows = |peer: &Peer| {
-            peer.kernel.replicas.shards.replica(shard).is_some() && !peer.kernel.replicas.leads(shard)
+            peer.kernel.replicas.shards().replica(shard).is_some() && !peer.kernel.replicas.leads(shard)
         };
         *self.peers.iter().find(|(_, peer)| follows(peer)).unwrap().0
     }
@@ -297,8 +298,8 @@ fn an_idle_peer_sends_all_heartbeats_with_its_pulses() {
     // Leaderships that begin at even and at odd ticks.
     let node = NodeId(1);
     for shard in cluster.peer(NodeId(2)).kernel.replicas.slots_led().into_iter().take(2) {
-        let replica = cluster.peer(node).kernel.replicas.shards.replica(shard).unwrap();
-        cluster.peer(NodeId(2)).kernel.replicas.shards.transfer(shard, replica);
+        let replica = cluster.peer(node).kernel.replicas.shards().replica(shard).unwrap();
+        cluster.peer(NodeId(2)).kernel.replicas.transfer_leadership(shard, replica);
         cluster.tick();
     }
     (0..2).for_each(|_| cluster.tick());

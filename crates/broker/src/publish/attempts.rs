@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::frame::PublishOrder;
+use hcube_protocol::frame::PublishOrder;
 
 /// Accepted attempts that a leader remembers of each sender. The successor of a forgotten one is sent again.
 const ATTEMPTS_MAX: usize = 256;

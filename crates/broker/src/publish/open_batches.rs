@@ -93,7 +93,7 @@ impl<Partition: Ord + Clone> OpenBatches<Partition> {
     }
 
     /// Whether the batch before this one may have failed elsewhere. Returns true once for a batch.
-    pub fn grant_retry(&mut self, partition: &Partition, batch: OpenBatch) -> bool {
+    pub fn allow_retry(&mut self, partition: &Partition, batch: OpenBatch) -> bool {
         self.0.get_mut(partition).is_some_and(|batches| {
             batches.after_ended != batch.producer
                 && batches.retried.replace(batch.producer) != Some(batch.producer)

@@ -1,10 +1,10 @@
-//! Corrects the time of slots after a clock was wrong, see [`crate::slot::TimeCorrection`].
+//! Corrects the time of slots after a clock was wrong, see [`hcube_protocol::slot::TimeCorrection`].
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::{SlotCommand, TimeChange};
 
-use crate::command::{SlotCommand, TimeChange};
 use crate::kernel::context::Context;
 
 /// The newest record of a slot may be ahead of most clocks by this much.
@@ -21,8 +21,9 @@ pub(crate) struct TimeReview {
 impl TimeReview {
     /// Corrects the slot, and confirms or undoes earlier corrections.
     pub fn review_slot_times(&mut self, cx: &mut Context<'_>, shard: ShardId) {
+        // Too few clocks are known.
         let Some(time_ms) = cx.replicas.time_ms(cx.env, shard) else { return };
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         if replica.leadership.proposals.changes_time() {
             return;
         }
@@ -30,6 +31,7 @@ impl TimeReview {
             change_time(cx, shard, change);
             return;
         }
+        // No correction waits for its confirmation.
         let Some(correction) = replica.slot.time_correction() else { return };
         let mono_ms = cx.env.now.mono_ms;
         let before = self.last.replace((time_ms, mono_ms));
@@ -46,12 +48,12 @@ impl TimeReview {
 
 /// The change that moves a slot back if it is ahead of `time_ms`, the time of most clocks.
 pub(crate) fn correction_due(cx: &Context<'_>, shard: ShardId, time_ms: u64) -> Option<TimeChange> {
-    let is_ahead = cx.replicas.slots.get(&shard)?.slot.timestamp_ms() > time_ms + AHEAD_MS_MAX;
+    let is_ahead = cx.replicas.slots().get(&shard)?.slot.timestamp_ms() > time_ms + AHEAD_MS_MAX;
     let corrects = is_ahead
             && !failpoints::is_enabled(Failpoint::TimeNotCorrected)
             && cx.env.meta.feature_level >= feature::TIME_CORRECTIONS
             // A leader that transfers its leadership proposes nothing. The next one corrects the time.
-            && !cx.replicas.shards.is_transferring(shard);
+            && !cx.replicas.shards().is_transferring(shard);
     corrects.then_some(TimeChange::Back { to_ms: time_ms })
 }
 

@@ -1,15 +1,15 @@
 //! Plans the next log entry of a consumer group in a partition: which changes and leases it contains.
 
 use hcube_core::feature;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand};
+use hcube_protocol::request::{Error, Take};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::slot::progress::{ChangeContext, GroupProgress, added_bytes, records_within};
 
 use super::timers::Timers;
 use super::{GroupKey, GroupQueue, consume_request};
-use crate::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand};
 use crate::kernel::calls::call::CallId;
 use crate::kernel::context::Context;
-use crate::request::{Error, Take};
-use crate::slot::PartitionState;
-use crate::slot::progress::{ChangeContext, GroupProgress, added_bytes, records_within};
 
 /// Limit of the changes in one log entry.
 const CHANGES_MAX: usize = 2_000;
@@ -85,9 +85,9 @@ impl Draft<'_> {
 /// Plans the next entry for a queue without one in flight. `None` if the group does not exist.
 pub(crate) fn plan_entry(cx: &Context<'_>, key: GroupKey, queue: &GroupQueue) -> Option<EntryPlan> {
     let (shard, partition_id, consumer_group) = key;
-    let replica = cx.replicas.slots.get(&shard)?;
+    let replica = cx.replicas.slots().get(&shard)?;
     let settings = cx.env.group_settings(partition_id.0, consumer_group)?;
-    let indexes = cx.replicas.shards.indexes(shard)?;
+    let indexes = cx.replicas.shards().indexes(shard)?;
     let mut plan = EntryPlan::default();
     if !replica.leadership.proposals.is_open(&replica.slot, partition_id) {
         // Without a record there is nothing to hand out or to acknowledge.
@@ -140,6 +140,7 @@ pub(crate) fn plan_entry(cx: &Context<'_>, key: GroupKey, queue: &GroupQueue) ->
 /// Adds the changes and leases of the waiting requests to a draft, and notes in the plan what becomes of each request.
 fn add_requests(cx: &Context<'_>, queue: &GroupQueue, draft: &mut Draft<'_>, plan: &mut EntryPlan) {
     for id in queue.waiting.iter().copied() {
+        // The call has timed out or was cancelled while it waited.
         let Some(request) = consume_request(cx, id) else { continue };
         if draft.changes.len() >= CHANGES_MAX {
             plan.waiting.push(id);
@@ -184,13 +185,14 @@ fn add_requests(cx: &Context<'_>, queue: &GroupQueue, draft: &mut Draft<'_>, pla
 mod tests {
     use hcube_core::consumer_group::{GroupOrder, GroupSettings};
     use hcube_core::ids::{ConsumerGroupId, NodeId};
+    use hcube_protocol::request::{Answer, Consume, Request, TopicRef};
+    use hcube_protocol::{Event, RequestId};
 
     use super::*;
+    use crate::Config;
     use crate::kernel::calls::call::{Call, Origin};
     use crate::peer::Peer;
     use crate::peer::tests::{TestCluster, batch, publish};
-    use crate::request::{Answer, Consume, Request, TopicRef};
-    use crate::{Config, Event, RequestId};
 
     struct Fixture {
         cluster: TestCluster,
@@ -311,7 +313,7 @@ mod tests {
         let mut fixture = fixture(GroupOrder::None);
         let call = fixture.add(1, 4, 5_000, vec![]);
         let shard = fixture.key.0;
-        let used = fixture.peer().kernel.replicas.slots[&shard].slot.state_bytes();
+        let used = fixture.peer().kernel.replicas.slots()[&shard].slot.state_bytes();
         fixture.peer().kernel.env.config.slot_state_bytes_max = used;
         assert_eq!(fixture.plan(vec![call]), EntryPlan { refused: vec![call], ..EntryPlan::default() });
         fixture.peer().kernel.env.config.slot_state_bytes_max = Config::default().slot_state_bytes_max;

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::command::GroupChange;
-use crate::request::LeasedRun;
+use hcube_protocol::command::GroupChange;
+use hcube_protocol::request::LeasedRun;
 
 /// Limits of one delivery.
 #[derive(Debug, Clone, Copy)]

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use hcube_core::feature;
 use hcube_core::ids::ConsumerGroupId;
+use hcube_protocol::request::{Answer, DeadRun, GroupPosition, GroupSummary, OpenRun};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::slot::progress::GroupProgress;
 
 use super::{GroupKey, Queues, progress_of};
 use crate::kernel::context::Context;
-use crate::request::{Answer, DeadRun, GroupPosition, GroupSummary, OpenRun};
-use crate::slot::PartitionState;
-use crate::slot::progress::GroupProgress;
 
 /// Limit of the dead runs in one response.
 const DEAD_RUNS_MAX: usize = 1_000;
@@ -18,18 +18,6 @@ const DEAD_RUNS_MAX: usize = 1_000;
 const OPEN_RUNS_MAX: usize = 20;
 /// Limit of the groups that one peer reports.
 const SUMMARIES_MAX: usize = 1_000;
-
-impl GroupPosition {
-    /// Adds the position in another partition.
-    pub fn add(&mut self, other: &Self) {
-        self.lag += other.lag;
-        self.oldest_ms = self.oldest_ms.into_iter().chain(other.oldest_ms).min();
-        self.in_flight += other.in_flight;
-        self.retrying += other.retrying;
-        self.dead += other.dead;
-        self.expired += other.expired;
-    }
-}
 
 impl Queues {
     /// The first leased or failed runs of a consumer group, in a partition that this peer leads.
@@ -78,8 +66,9 @@ pub(crate) fn describe_group(cx: &Context<'_>, key: GroupKey, dead_from: Option<
 /// The consumer groups in the partitions that this peer leads. If there are too many, those with the largest lag.
 pub(crate) fn group_summaries(cx: &Context<'_>) -> Vec<GroupSummary> {
     let mut sums = BTreeMap::new();
-    for (_, replica) in cx.replicas.slots.iter().filter(|(shard, _)| cx.replicas.is_ready_leader(**shard)) {
+    for (_, replica) in cx.replicas.slots().iter().filter(|(shard, _)| cx.replicas.is_ready_leader(**shard)) {
         for (partition, state) in replica.slot.partitions() {
+            // The topic is deleted, and its partitions are about to be closed.
             let Some(topic) = cx.env.meta.topic_by_id(partition.0) else { continue };
             for group in &topic.groups {
                 let sum: &mut GroupPosition = sums.entry((&topic.name, &group.name)).or_default();

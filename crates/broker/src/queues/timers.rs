@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use hcube_core::consumer_group::GroupSettings;
 use hcube_core::tree::CollectTree as _;
-
-use crate::command::{DeliveryOutcome, GroupChange};
-use crate::slot::progress::{GroupProgress, Returned};
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::slot::progress::{GroupProgress, Returned};
 
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
@@ -30,7 +29,7 @@ impl Timers {
     /// Starts the leases from the beginning, and continues the delays. `time_ms` is the time since 1970.
     pub fn start(progress: &GroupProgress, settings: &GroupSettings, now_ms: u64, time_ms: u64) -> Self {
         let expires_ms = now_ms + u64::from(settings.lease_ms);
-        let lease = |(run, value): (std::ops::Range<u64>, &crate::slot::progress::Lease)| {
+        let lease = |(run, value): (std::ops::Range<u64>, &hcube_protocol::slot::progress::Lease)| {
             ((value.lease, run.start), LeaseTimer { end: run.end, expires_ms })
         };
         let failed = progress.returned().iter().filter(|(_, returned)| returned.failures > 0);
@@ -114,6 +113,7 @@ impl Timers {
                 _ => continue,
             };
             let before = self.leases.range_mut(..=(lease, range.start)).next_back();
+            // The lease has expired or ended before this outcome.
             let Some((key, timer)) = before.filter(|(key, timer)| key.0 == lease && timer.end > range.start)
             else {
                 continue;
@@ -168,11 +168,11 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
+    use hcube_protocol::command::GroupRules;
+    use hcube_protocol::slot::progress::ChangeContext;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::command::GroupRules;
-    use crate::slot::progress::ChangeContext;
 
     proptest! {
         #[test]

@@ -3,13 +3,13 @@
 use hcube_consensus::Trust;
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
+use hcube_protocol::slot::{CompactionMarks, PartitionState};
+use hcube_protocol::{Action, ReadError, ReadToken};
 
-use crate::command::PartitionId;
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
-use crate::request::{Answer, Error, Request, StoredBatch};
-use crate::slot::{CompactionMarks, PartitionState};
-use crate::{Action, ReadError, ReadToken};
 
 /// Serves records to another replica that catches up.
 pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
@@ -19,7 +19,7 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
     };
     let requester =
         call.path.first().and_then(|vertex| cx.env.meta.member_at(*vertex)).map(|member| member.node);
-    let shards = &cx.replicas.shards;
+    let shards = cx.replicas.shards();
     let is_trusted = [shard, ShardId::META].iter().all(|shard| shards.trust(*shard) == Trust::Full);
     // Otherwise the records may be in entries that are not restored yet.
     let absent = if is_trusted { Error::ReplicaNotFound } else { Error::Overloaded };
@@ -29,7 +29,7 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
     }
     let placement = cx.env.meta.placement_of(shard);
     if let Some(replica) = requester.and_then(|node| placement?.replica_on(node)) {
-        cx.replicas.shards.snapshot_progress(shard, replica);
+        cx.replicas.extend_snapshot(shard, replica);
     }
     let state = cx.replicas.partition(shard, partition);
     if state.is_none() && cx.env.meta.topic_by_id(partition.0).is_some() {
@@ -49,7 +49,7 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         );
     }
     // A damaged batch may still be in memory, and a read error may have ended.
-    let is_damaged = cx.replicas.slots[&shard].unreadable.at(partition, from).is_some();
+    let is_damaged = cx.replicas.slots()[&shard].unreadable.at(partition, from).is_some();
     let max_bytes = if is_damaged { 1 } else { cx.env.config.fetch_bytes.into() };
     let marks = state.filter(|state| state.is_compacted()).map(|state| {
         let marks = state.compaction().marks;
@@ -59,11 +59,9 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
         return cx.finish(id, Err(absent));
     };
     cx.calls[id].marks = marks;
-    if let Some(replica) = cx.replicas.slots.get_mut(&shard) {
-        replica.records_sent_tick = Some(cx.env.ticks);
-    }
+    cx.replicas.note_records_sent(shard, cx.env.ticks);
     cx.calls.set_state(id, CallState::Disk);
-    cx.actions.push(Action::Read { token: ReadToken(id), plan });
+    cx.actions.push(Action::Read { token: ReadToken::Call(id), plan });
 }
 
 /// The response to [`Request::FetchRecords`], which needs no offsets.
@@ -80,7 +78,7 @@ pub(crate) fn fetch_error(
     error: &ReadError,
 ) -> Error {
     let from = cx.replicas.partition(shard, partition).map_or(from, |state| state.log_start().max(from));
-    match cx.replicas.slots.get(&shard).and_then(|replica| replica.unreadable.at(partition, from)) {
+    match cx.replicas.slots().get(&shard).and_then(|replica| replica.unreadable.at(partition, from)) {
         Some(run) if cx.env.meta.feature_level >= feature::REPAIR && *error != ReadError::Late => {
             Error::Damaged { partition: partition.1, first: run.first, end: run.end }
         }

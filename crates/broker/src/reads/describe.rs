@@ -2,11 +2,11 @@
 
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
+use hcube_protocol::request::{Answer, Error, Request, TopicInfo, TopicRef};
+use hcube_protocol::slot::PartitionState;
 
 use crate::kernel::calls::call::Blocked;
 use crate::kernel::context::Context;
-use crate::request::{Answer, Error, Request, TopicInfo, TopicRef};
-use crate::slot::PartitionState;
 
 /// Call it after the leadership is confirmed.
 pub(crate) fn describe_state(cx: &Context<'_>, shard: ShardId, request: &Request) -> Result<Answer, Blocked> {
@@ -18,7 +18,7 @@ pub(crate) fn describe_state(cx: &Context<'_>, shard: ShardId, request: &Request
         Request::Describe { topic, partition } => describe(cx, shard, topic, *partition),
         Request::TimeIndex { topic, partition, .. } => {
             cx.env.check_exists(topic, *partition)?;
-            let replica = &cx.replicas.slots[&shard];
+            let replica = &cx.replicas.slots()[&shard];
             Ok(Answer::TimeIndex(replica.slot.time_spans((topic.id, *partition))))
         }
         Request::DescribeCompaction { topic, partition, from } => {
@@ -35,12 +35,12 @@ pub(crate) fn describe_state(cx: &Context<'_>, shard: ShardId, request: &Request
             })
         }
         Request::SlotEnds { partitions, .. } => {
-            let slot = &cx.replicas.slots[&shard].slot;
+            let slot = &cx.replicas.slots()[&shard].slot;
             let ends = |id| slot.partition(id).map(PartitionState::ends).unwrap_or_default();
             Ok(Answer::SlotEnds(partitions.iter().copied().map(ends).collect()))
         }
         Request::SlotOffsets { partitions, .. } => {
-            let slot = cx.replicas.slots.get(&shard).map(|replica| &replica.slot);
+            let slot = cx.replicas.slots().get(&shard).map(|replica| &replica.slot);
             // A partition without a state has never had a record.
             let range = |id| slot.and_then(|slot| slot.partition(id)).map_or(0..0, PartitionState::offsets);
             Ok(Answer::SlotOffsets(partitions.iter().copied().map(range).collect()))

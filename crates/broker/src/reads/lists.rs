@@ -1,10 +1,10 @@
 //! The memory of the answers that list the state of a slot. A small request can have a large one.
 
-use crate::Action;
-use crate::frame::{ForwardedResponse, Frame};
-use crate::request::{Answer, Reply, Request};
-use crate::slot::{OpenTransaction, ProducerView, SlotStateMachine, TransactionalIdState};
-use crate::transaction::{TransactionQuery, TransactionalId};
+use hcube_protocol::Action;
+use hcube_protocol::frame::{ForwardedResponse, Frame};
+use hcube_protocol::request::{Answer, Reply, Request};
+use hcube_protocol::slot::{OpenTransaction, ProducerView, SlotStateMachine, TransactionalIdState};
+use hcube_protocol::transaction::{TransactionQuery, TransactionalId};
 
 /// Beyond this many bytes of lists in one turn, large ones wait. Their receivers can only count them after the turn.
 const TURN_BYTES_MAX: usize = 8 << 20;

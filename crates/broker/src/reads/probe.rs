@@ -2,12 +2,12 @@
 
 use hcube_core::ids::ShardId;
 use hcube_core::topic::slot_of;
+use hcube_protocol::request::{StartPosition, TopicRef};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::{LocalRecords, ProbeMode, ReadBounds};
 
 use super::rules::{ReadDecision, ReadTerms, decide, is_compacted};
 use crate::kernel::context::Context;
-use crate::request::{StartPosition, TopicRef};
-use crate::slot::PartitionState;
-use crate::{LocalRecords, ProbeMode, ReadBounds};
 
 /// Looks for records from an offset on. Fails with the shard whose leadership must be confirmed first.
 pub(super) fn probe(
@@ -22,7 +22,7 @@ pub(super) fn probe(
     if !cx.replicas.can_read(shard) || cx.env.check_exists(topic, partition).is_err() {
         return Ok(LocalRecords::Unknown);
     }
-    let state = match cx.replicas.slots[&shard].slot.partition((topic.id, partition)) {
+    let state = match cx.replicas.slots()[&shard].slot.partition((topic.id, partition)) {
         Some(state) => state,
         None => &PartitionState::default(),
     };

@@ -2,15 +2,15 @@
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ShardId, TopicId};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::transaction::Isolation;
+use hcube_protocol::{ReadError, ReadFilter, ReadPlan};
 
-use crate::command::SlotCommand;
 use crate::kernel::calls::call::{Blocked, Call, CallState};
 use crate::kernel::context::Context;
 use crate::kernel::replicas::unreadable::UnreadableRun;
-use crate::request::{Answer, Error, Pull, Request, StartPosition, StoredBatch};
-use crate::slot::PartitionState;
-use crate::transaction::Isolation;
-use crate::{ReadError, ReadFilter, ReadPlan};
 
 /// Limit of the batches in one response, in bytes.
 const PULL_BYTES_MAX: u32 = 8 << 20;
@@ -73,7 +73,7 @@ pub(crate) fn pull_step(
     call: &Call,
     pull: &Pull,
 ) -> Result<PullStep, Blocked> {
-    let has_replica = cx.replicas.slots.contains_key(&shard);
+    let has_replica = cx.replicas.slots().contains_key(&shard);
     match pull.replica {
         Some(node) if node != cx.env.node || !has_replica => return Err(Error::ReplicaNotFound.into()),
         // The replica was removed after the sender chose this peer. The sender can choose another one.
@@ -212,7 +212,7 @@ fn read_step(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> Result
         return Err(Blocked::Park);
     }
     let partition = (pull.topic.id, pull.partition);
-    if let Some(run) = cx.replicas.slots[&shard].unreadable.at(partition, from) {
+    if let Some(run) = cx.replicas.slots()[&shard].unreadable.at(partition, from) {
         return unreadable_step(cx, shard, pull, run);
     }
     let max_bytes = u64::from(pull.max_bytes.min(PULL_BYTES_MAX));
@@ -227,8 +227,8 @@ fn read_step(cx: &Context<'_>, shard: ShardId, pull: &Pull, from: u64) -> Result
         }
         return Err(Error::Read("the location of the records is unknown".to_owned()).into());
     };
-    let cuts = !failpoints::is_enabled(Failpoint::DeletedRecordsRead);
-    let log_start = if cuts { log_start(cx, shard, pull) } else { 0 };
+    let trims = !failpoints::is_enabled(Failpoint::DeletedRecordsRead);
+    let log_start = if trims { log_start(cx, shard, pull) } else { 0 };
     let plan = ReadPlan {
         partition,
         from,
@@ -282,9 +282,9 @@ pub(crate) fn read_result_step(
         error => Error::Read(error.to_string()),
     })?;
     let Some(first) = batches.first().map(|batch| batch.base_offset) else {
-        if call.is_cut_by_damage {
+        if call.ends_at_damage {
             let from = if let StartPosition::Offset(from) = pull.from { from } else { 0 };
-            let replica = cx.replicas.slots.get(&shard);
+            let replica = cx.replicas.slots().get(&shard);
             let run =
                 replica.and_then(|replica| replica.unreadable.next((pull.topic.id, pull.partition), from));
             return run.map_or(Err(Blocked::Park), |run| unreadable_step(cx, shard, pull, run));
@@ -332,9 +332,9 @@ pub(crate) fn is_beyond_replica(cx: &Context<'_>, shard: ShardId, pull: &Pull) -
 /// [`Failpoint::ReadsAboveCommit`]: returns a batch that may not be committed.
 fn uncommitted(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> Option<StoredBatch> {
     let end = state_of(cx, shard, pull)?.next_offset();
-    let indexes = cx.replicas.shards.indexes(shard).filter(|_| pull.from == StartPosition::Offset(end))?;
+    let indexes = cx.replicas.shards().indexes(shard).filter(|_| pull.from == StartPosition::Offset(end))?;
     (indexes.applied + 1..=indexes.last).find_map(|index| {
-        let hcube_consensus::Located::Memory(entry) = cx.replicas.shards.locate(shard, index)? else {
+        let hcube_consensus::Located::Memory(entry) = cx.replicas.shards().locate(shard, index)? else {
             return None;
         };
         match SlotCommand::decode(entry).ok()? {
@@ -349,7 +349,7 @@ fn uncommitted(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> Option<StoredBa
 }
 
 fn state_of<'c>(cx: &'c Context<'_>, shard: ShardId, pull: &Pull) -> Option<&'c PartitionState> {
-    cx.replicas.slots.get(&shard)?.slot.partition((pull.topic.id, pull.partition))
+    cx.replicas.slots().get(&shard)?.slot.partition((pull.topic.id, pull.partition))
 }
 
 fn log_start(cx: &Context<'_>, shard: ShardId, pull: &Pull) -> u64 {

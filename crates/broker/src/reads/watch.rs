@@ -3,25 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{ShardId, TopicId};
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::request::{Pull, StartPosition, TopicRef};
+use hcube_protocol::transaction::Isolation;
+use hcube_protocol::{Action, LocalRecords, Request, RequestId, WatchRequest, WatchedTopic};
 
 use super::probe::probe;
-use crate::command::{PartitionId, SlotCommand};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
-use crate::protocol::watch::{LocalRecords, WatchRequest, WatchedPartition, WatchedTopic};
-use crate::request::{Pull, StartPosition, TopicRef};
-use crate::transaction::Isolation;
-use crate::{Action, Request, RequestId};
 
 /// How long watches wait for the confirmation of a leadership.
 const CONFIRMATION_TIMEOUT_MS: u64 = 1_000;
-
-impl WatchedPartition {
-    fn is_idle(self, found: LocalRecords) -> bool {
-        matches!(found, LocalRecords::AtEnd(_)) || (self.is_polled && found == LocalRecords::Unknown)
-    }
-}
 
 #[derive(Debug)]
 struct Watch {
@@ -158,6 +151,7 @@ impl Watches {
             for ((_, id), (index, first)) in watching {
                 let Watch { request, found, began_ms, .. } = self.by_id.get_mut(id).expect("the watch waits");
                 let WatchedTopic { topic, partitions } = &request.topics[*index];
+                // The watch has other partitions of the topic.
                 let Some(at) = partitions.iter().position(|watched| watched.partition == partition) else {
                     continue;
                 };
@@ -173,6 +167,7 @@ impl Watches {
 
     /// Ends the wait for records, unless the watch has its response already.
     pub fn end(&mut self, cx: &mut Context<'_>, id: RequestId) {
+        // Records have ended the watch first.
         let Some(watch) = self.by_id.get_mut(&id) else { return };
         watch.request.waits = false;
         if watch.is_over() {

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use hcube_core::ids::ShardId;
 use hcube_log::DamagedEntry;
+use hcube_protocol::archive::RoundStep;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::damage::CopiedEntry;
+use hcube_protocol::request::{Answer, Error, Request};
 
-use crate::archive::RoundStep;
-use crate::command::{PartitionId, SlotCommand};
-use crate::damage::CopiedEntry;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::request::{Answer, Error, Request};
 
 /// A narrow link needs a minute for an extent.
 const TIMEOUT_MS: u64 = 120_000;

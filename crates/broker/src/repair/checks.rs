@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_protocol::damage::{CheckedPart, DiskPart, FailedRead, RepairJob};
+use hcube_protocol::{Action, FlushInput, Now};
 
-use crate::damage::{CheckedPart, DiskPart, FailedRead, RepairJob};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::Replicas;
-use crate::{Action, FlushInput, Now};
 
 /// Ticks between two requests to replace a part, and after a check that has failed.
 const RETRY_TICKS: u64 = 20;
@@ -18,7 +18,7 @@ const RETRY_TICKS: u64 = 20;
 #[derive(Debug, Default)]
 pub(crate) struct PartChecks {
     suspects: BTreeSet<DiskPart>,
-    /// The files from before the start. Opening them finds those that are cut or missing.
+    /// The files from before the start. Opening them finds those that are truncated or missing.
     unopened: Vec<SortedFileId>,
     /// With whether the check reads the records.
     current: Option<(DiskPart, bool)>,
@@ -35,7 +35,7 @@ struct DamagedPart {
 
 impl PartChecks {
     pub fn new(replicas: &Replicas) -> Self {
-        let unopened = replicas.slots.values().flat_map(|replica| replica.files.keys().copied()).collect();
+        let unopened = replicas.slots().values().flat_map(|replica| replica.files.keys().copied()).collect();
         Self { unopened, ..Self::default() }
     }
 
@@ -54,7 +54,7 @@ impl PartChecks {
     pub fn read_failed(&mut self, cx: &Context<'_>, FailedRead { part, record }: FailedRead) {
         let is_known = match record {
             Some((partition, offset)) => {
-                cx.replicas.slots.values().any(|replica| replica.unreadable.at(partition, offset).is_some())
+                cx.replicas.slots().values().any(|replica| replica.unreadable.at(partition, offset).is_some())
             }
             None => self.damaged.contains_key(&part),
         };
@@ -70,13 +70,13 @@ impl PartChecks {
     }
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        cx.replicas.slots.values_mut().for_each(|replica| replica.unreadable.retain_stored(&replica.slot));
+        cx.replicas.prune_unreadable();
         let is_gone = |part: &DiskPart| *part != DiskPart::Log && file_of(cx, *part).is_none();
         self.repaired += self.damaged.extract_if(.., |part, _| is_gone(part)).count() as u64;
         for (part, damaged) in &mut self.damaged {
             let is_unchecked =
                 self.suspects.contains(part) || self.current.is_some_and(|(current, _)| current == *part);
-            let is_needed = cx.replicas.slots.values().any(|replica| replica.unreadable.has_part(*part));
+            let is_needed = cx.replicas.slots().values().any(|replica| replica.unreadable.has_part(*part));
             if !is_unchecked && !is_needed && damaged.rewrite_tick <= cx.env.ticks {
                 damaged.rewrite_tick = cx.env.ticks + RETRY_TICKS;
                 cx.notify(PeerNotice::Rewrite(*part));
@@ -123,19 +123,8 @@ impl PartChecks {
             self.add_damaged(part, cx.env.now);
             self.suspects.extend((!has_read_records).then_some(part));
             for (shard, partition, offsets) in unreadable {
-                // A batch in the log is a chunk, which alone knows its end.
-                let Some(replica) = cx.replicas.slots.get_mut(&shard) else { continue };
-                let chunks = replica
-                    .slot
-                    .partition(partition)
-                    .into_iter()
-                    .flat_map(|state| state.chunks_from(offsets.start));
-                for chunk in chunks
-                    .take_while(|chunk| chunk.first < offsets.end)
-                    .filter(|chunk| part == chunk.location.into())
-                {
-                    let end = if part == DiskPart::Log { chunk.end } else { chunk.end.min(offsets.end) };
-                    replica.unreadable.add(partition, chunk.first.max(offsets.start)..end, part);
+                if cx.replicas.slots().contains_key(&shard) {
+                    cx.replicas.add_unreadable(shard, partition, offsets, part);
                 }
             }
         }
@@ -144,12 +133,12 @@ impl PartChecks {
 
 fn file_of(cx: &Context<'_>, part: DiskPart) -> Option<SortedFileMeta> {
     let DiskPart::File(id) = part else { return None };
-    cx.replicas.slots.get(&id.shard)?.files.get(&id).copied()
+    cx.replicas.slots().get(&id.shard)?.files.get(&id).copied()
 }
 
 fn chunks_in(replicas: &Replicas, part: DiskPart) -> Vec<(ShardId, FlushInput)> {
     let mut chunks = Vec::new();
-    for (shard, replica) in replicas.slots.iter() {
+    for (shard, replica) in replicas.slots().iter() {
         if matches!(part, DiskPart::File(file) if file.shard != *shard) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Replicas prove that they are equal, see [`hcube_core::history`].
+//! Replicas prove that they are equal, see [`hcube_metadata::history`].
 //!
 //! A leader proposes checks while its shard changes. Each replica compares its history with those of the voters after a check, and when
 //! a link opens. If they differ, it asks all voters until there is a [majority](super::majority).
@@ -7,22 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
-use hcube_core::history::{HistoryPoint, HistoryRelation, ShardHistory};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{LossCause, LossRecord, Meta, MetaCommand};
+use hcube_core::meta::LossCause;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::Base;
+use hcube_metadata::history::{HistoryPoint, HistoryRelation, ShardHistory};
+use hcube_metadata::{LossRecord, Meta};
+use hcube_protocol::command::LostEntries;
+use hcube_protocol::damage::{LogWitness, WitnessDetails};
+use hcube_protocol::genesis::GENESIS_TERM;
+use hcube_protocol::request::{Answer, Error, Request};
 
 use super::majority::{Standing, standing};
-use crate::command::{LostEntries, SlotCommand};
-use crate::damage::{LogWitness, WitnessDetails};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::{Dispute, ReplicaReset, Replicas};
-use crate::request::{Answer, Error, Request};
-use crate::start::GENESIS_TERM;
 
 const TIMEOUT_MS: u64 = 2_000;
 /// The pause between two requests to a node. It doubles while that node is behind, unless replicas differ.
@@ -77,12 +78,12 @@ impl Comparisons {
         }
         match notice {
             PeerNotice::Tick => {
-                cx.replicas.voter_logs.retain(|_, (_, until)| cx.env.ticks < *until);
+                cx.replicas.expire_voter_logs(cx.env.ticks);
                 if cx.env.ticks.is_multiple_of(QUIET_TICKS) {
-                    self.busy.extend(cx.replicas.shards.ids());
+                    self.busy.extend(cx.replicas.shards().ids());
                 }
                 for shard in std::mem::take(&mut self.busy) {
-                    if cx.replicas.shards.replica(shard).is_some() {
+                    if cx.replicas.shards().replica(shard).is_some() {
                         let comparison = self.all.entry(shard).or_default();
                         comparison.tick(cx, shard);
                         self.busy.extend(comparison.is_busy().then_some(shard));
@@ -94,7 +95,7 @@ impl Comparisons {
             PeerNotice::Linked(node) => {
                 for shard in cx
                     .replicas
-                    .shards
+                    .shards()
                     .ids()
                     .filter(|shard| voters(cx.env, *shard).contains(node))
                     .collect::<Vec<_>>()
@@ -103,19 +104,17 @@ impl Comparisons {
                     let comparison = self.all.entry(shard).or_default();
                     if cx
                         .replicas
-                        .shards
+                        .shards()
                         .role(shard)
                         .is_some_and(|role| role.leader.is_none() && role.term > GENESIS_TERM)
                     {
-                        cx.replicas
-                            .voter_logs
-                            .insert((shard, *node), ((u64::MAX, 0), cx.env.ticks + RESPONSE_TICKS));
+                        cx.replicas.await_voter_log(shard, *node, cx.env.ticks + RESPONSE_TICKS);
                     }
                     comparison.due.insert(*node, (0, PAUSE_TICKS));
                     comparison.ask(cx, shard);
                 }
             }
-            PeerNotice::Contradicted(shard) if cx.replicas.shards.replica(*shard).is_some() => {
+            PeerNotice::Contradicted(shard) if cx.replicas.shards().replica(*shard).is_some() => {
                 let comparison = self.all.entry(*shard).or_default();
                 self.busy.insert(*shard);
                 comparison.contradicted.get_or_insert((cx.env.ticks, 0)).1 = cx.env.ticks;
@@ -123,11 +122,11 @@ impl Comparisons {
             }
             PeerNotice::Destroyed { shard, .. } | PeerNotice::Distrusted(Some(shard)) => {
                 self.all.remove(shard);
-                cx.replicas.disputes.remove(shard);
+                cx.replicas.end_dispute(*shard);
             }
             PeerNotice::Answered { origin: Origin::Comparison(shard, node), result } => {
                 if let Some(comparison) =
-                    self.all.get_mut(shard).filter(|_| cx.replicas.shards.replica(*shard).is_some())
+                    self.all.get_mut(shard).filter(|_| cx.replicas.shards().replica(*shard).is_some())
                 {
                     comparison.answered(cx, *shard, *node, result);
                     self.busy.insert(*shard);
@@ -141,7 +140,7 @@ impl Comparisons {
     pub fn verify(&mut self, cx: &mut Context<'_>) {
         for (shard, comparison) in &mut self.all {
             if let Some(indexes) =
-                cx.replicas.shards.indexes(*shard).filter(|_| cx.replicas.is_ready_leader(*shard))
+                cx.replicas.shards().indexes(*shard).filter(|_| cx.replicas.is_ready_leader(*shard))
             {
                 self.busy.insert(*shard);
                 comparison.verifying = Some((indexes.last, cx.env.ticks + VERIFY_TICKS));
@@ -203,7 +202,7 @@ impl Comparison {
         if leads && (is_wanted || last > check) && cx.env.ticks >= self.proposed_tick + pause_ticks {
             self.propose_check(cx, shard);
         }
-        let has_leader = cx.replicas.shards.role(shard).is_some_and(|role| role.leader.is_some());
+        let has_leader = cx.replicas.shards().role(shard).is_some_and(|role| role.leader.is_some());
         self.blocked_tick.take_if(|tick| has_leader || cx.env.ticks > *tick + STUCK_TICKS);
         let wonders = !has_leader && cx.env.ticks.is_multiple_of(UNDECIDED_TICKS);
         if std::mem::replace(&mut self.check, check) != check || wonders {
@@ -230,17 +229,11 @@ impl Comparison {
 
     fn propose_check(&mut self, cx: &mut Context<'_>, shard: ShardId) {
         self.proposed_tick = cx.env.ticks;
-        let number = cx.rng.next_u64();
-        let check = if shard == ShardId::META {
-            MetaCommand::Check(number).encode()
-        } else {
-            SlotCommand::Check(number).encode()
-        };
-        let _repeated = cx.replicas.shards.propose(shard, check);
+        let _repeated = cx.replicas.propose_check(shard, cx.rng.next_u64());
     }
 
     fn ask(&mut self, cx: &mut Context<'_>, shard: ShardId) {
-        let is_disputed = cx.replicas.disputes.contains_key(&shard);
+        let is_disputed = cx.replicas.disputes().contains_key(&shard);
         self.due.retain(|node, _| is_disputed || cx.env.links.contains_key(node));
         for (node, _) in self.due.iter().filter(|(_, (tick, _))| *tick <= cx.env.ticks) {
             let origin = Origin::Comparison(shard, *node);
@@ -264,11 +257,10 @@ impl Comparison {
     ) {
         let witness = if let Ok(Answer::Witness(witness)) = result { Some(witness) } else { None };
         let details = witness.and_then(|witness| witness.details.clone());
-        if let Some((awaited, witness)) =
-            cx.replicas.voter_logs.get_mut(&(shard, node)).filter(|(last, _)| last.0 == u64::MAX).zip(witness)
-        {
+        if let Some(witness) = witness {
             let may_lead = details.as_ref().is_some_and(|details| details.is_trusted);
-            *awaited = (if may_lead { witness.last } else { (0, 0) }, cx.env.ticks + PREFERENCE_TICKS);
+            let last = if may_lead { witness.last } else { (0, 0) };
+            cx.replicas.set_voter_log(shard, node, last, cx.env.ticks + PREFERENCE_TICKS);
         }
         let own = cx.replicas.history(cx.env, shard).expect("there is a replica");
         let is_placed =
@@ -292,7 +284,7 @@ impl Comparison {
             && let Some(lost) = self.loss(cx.env, cx.replicas, shard, node)
         {
             let metadata = Some((Base { index, term, conf, state, ..Base::default() }, meta));
-            return reset(cx, ReplicaReset { shard, lost, metadata });
+            return cx.replicas.request_reset(ReplicaReset { shard, lost, metadata });
         }
         self.review(cx, shard);
         self.ask(cx, shard);
@@ -316,7 +308,7 @@ impl Comparison {
             || (failpoints::is_enabled(Failpoint::ForkedSnapshotAccepted) && gets_snapshot())
             || failpoints::is_enabled(Failpoint::ForkIgnored)
         {
-            cx.replicas.disputes.remove(&shard);
+            cx.replicas.end_dispute(shard);
             self.yielding = None;
             self.winner = None;
             return;
@@ -349,13 +341,13 @@ impl Comparison {
         {
             winner = cx
                 .replicas
-                .shards
+                .shards()
                 .role(shard)
                 .and_then(|role| role.leader)
                 .filter(|node| *node != cx.env.node);
         }
         let is_won = standing == Standing::Stays && !opponents.is_empty();
-        cx.replicas.disputes.insert(shard, Dispute { opponents, is_won });
+        cx.replicas.set_dispute(shard, Dispute { opponents, is_won });
         if let Some(winner) = winner {
             self.give_up(cx, shard, winner);
         }
@@ -370,7 +362,7 @@ impl Comparison {
         if shard == ShardId::META {
             self.winner = Some(winner);
         } else if let Some(lost) = self.loss(cx.env, cx.replicas, shard, winner) {
-            reset(cx, ReplicaReset { shard, lost, metadata: None });
+            cx.replicas.request_reset(ReplicaReset { shard, lost, metadata: None });
         }
     }
 
@@ -388,7 +380,7 @@ impl Comparison {
             HistoryRelation::Forked(point) => Some(point),
             HistoryRelation::Consistent | HistoryRelation::Unknown => Some(HistoryPoint::default()),
         };
-        let ranges = fork.zip(replicas.slots.get(&shard)).map(|(point, replica)| {
+        let ranges = fork.zip(replicas.slots().get(&shard)).map(|(point, replica)| {
             replica.slot.offsets_after(point, |topic| env.meta.topic_by_id(topic).is_some())
         });
         Some(LostEntries {
@@ -399,9 +391,4 @@ impl Comparison {
             ranges: ranges.unwrap_or_default(),
         })
     }
-}
-
-fn reset(cx: &mut Context<'_>, reset: ReplicaReset) {
-    cx.replicas.resets.retain(|earlier| earlier.shard != reset.shard);
-    cx.replicas.resets.push(reset);
 }

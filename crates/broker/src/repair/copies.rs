@@ -2,12 +2,12 @@
 
 use hcube_core::record::Batch;
 use hcube_log::{DamagedEntry, combine_copies};
+use hcube_protocol::Action;
+use hcube_protocol::damage::{CopiedEntry, RepairJob};
+use hcube_protocol::request::{Answer, Request, StoredBatch};
 
-use crate::Action;
-use crate::damage::{CopiedEntry, RepairJob};
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
-use crate::request::{Answer, Request, StoredBatch};
 
 /// Serves [`Request::FetchDamaged`].
 pub(super) fn fetch_damaged(cx: &mut Context<'_>, id: CallId) {

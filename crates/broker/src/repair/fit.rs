@@ -1,8 +1,7 @@
 //! Whether records of a compacted replica fit between those of another one.
 
 use hcube_core::failpoints::{self, Failpoint};
-
-use crate::slot::{Chunk, CompactionMarks, PartitionState};
+use hcube_protocol::slot::{Chunk, CompactionMarks, PartitionState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Misfit {

@@ -1,7 +1,7 @@
 //! Restores untrusted replicas, see [`Trust`].
 //!
 //! Each asks the others for its fence. Then a leader sends what it lacks. Without a leader it takes entries from any replica, until
-//! one of them has reached the floor and can be elected. If none can, one of them prepares a [bridge](super::survey).
+//! one of them has reached the least log and can be elected. If none can, one of them prepares a [bridge](super::survey).
 
 mod loss;
 
@@ -13,19 +13,19 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::tree::CollectTree as _;
 use hcube_log::{Base, Certainty, DamagedEntry, Entry};
+use hcube_protocol::Action;
+use hcube_protocol::damage::{CopiedEntry, LogWitness, RepairJob};
+use hcube_protocol::request::{Answer, Error, Request};
 
 use self::loss::LossStage;
 use super::archived::{fetch_batch, with_batch};
 use super::copies::combined_entry;
-use super::floor::{floor, leader, possible_voters};
+use super::least_log::{leader, least_log, possible_voters};
 use super::witness::own_witness;
-use crate::Action;
-use crate::damage::{CopiedEntry, LogWitness, RepairJob};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::Replicas;
-use crate::request::{Answer, Error, Request};
 
 const TIMEOUT_MS: u64 = 2_000;
 /// Ticks between two requests to a node whose entries did not help.
@@ -46,7 +46,7 @@ struct LogRepair {
     damaged: BTreeMap<NodeId, (CopiedEntry, DamagedEntry)>,
     /// The nodes to which a request has ended.
     asked: BTreeMap<NodeId, Asked>,
-    /// Since when all voters respond, and no log can reach the floor.
+    /// Since when all voters respond, and no log can reach the least log.
     blocked_tick: Option<u64>,
     /// Ticks with a leader.
     led_ticks: u64,
@@ -54,7 +54,7 @@ struct LogRepair {
     /// Whether the archive may have the next entry, and whether its last response was without it. Until then, nothing is lost.
     asks_archive: bool,
     archive_lacks: bool,
-    /// See [`crate::damage::WitnessDetails::vouched`].
+    /// See [`hcube_protocol::damage::WitnessDetails::vouched`].
     vouched: Option<(u64, u64)>,
 }
 
@@ -67,24 +67,23 @@ struct Asked {
 }
 
 pub(super) fn untrusted(replicas: &Replicas) -> Vec<ShardId> {
-    if replicas.damage.is_none() {
+    if replicas.damage().is_none() {
         return Vec::new();
     }
-    replicas.shards.ids().filter(|shard| replicas.shards.trust(*shard) != Trust::Full).collect()
+    replicas.shards().ids().filter(|shard| replicas.shards().trust(*shard) != Trust::Full).collect()
 }
 
 impl LogRepairs {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let shards = untrusted(cx.replicas);
-        if shards.is_empty() {
-            cx.actions.extend(cx.replicas.damage.take().map(|_| Action::Repair(RepairJob::RemoveOrphans)));
-            cx.replicas.marks.set_rewound(false);
+        if shards.is_empty() && cx.replicas.end_damage() {
+            cx.actions.push(Action::Repair(RepairJob::RemoveOrphans));
         }
         // The kernel trusts the metadata again, together with the creation of missing replicas.
         shards
             .iter()
             .filter(|shard| **shard != ShardId::META)
-            .for_each(|shard| cx.replicas.shards.review_trust(*shard));
+            .for_each(|shard| cx.replicas.review_trust(*shard));
         self.0.retain(|shard, _| shards.contains(shard));
         for shard in shards {
             let repair = self.0.entry(shard).or_default();
@@ -123,7 +122,7 @@ impl LogRepairs {
             has_leader(cx, *shard) && repair.led_ticks >= LEADER_TICKS
         };
         if !self.0.is_empty() && self.0.iter().all(is_led) {
-            self.0.keys().for_each(|shard| cx.replicas.shards.drop_salvage(*shard));
+            self.0.keys().for_each(|shard| cx.replicas.drop_salvage(*shard));
             cx.actions.push(Action::Repair(RepairJob::RemoveOrphans));
         }
     }
@@ -156,6 +155,7 @@ impl LogRepairs {
         node: NodeId,
         result: &Result<Answer, Error>,
     ) {
+        // The replica was trusted or destroyed since the request.
         let Some(repair) = self.0.get_mut(&shard) else { return };
         let before = log_end(cx, shard);
         let witness = usable_witness(cx, shard, result);
@@ -191,15 +191,15 @@ fn adopt(cx: &mut Context<'_>, shard: ShardId, entries: Vec<CopiedEntry>) {
     let entries = entries
         .into_iter()
         .map(|CopiedEntry { index, term, kind, link, data }| (Entry { index, term, kind, data }, link));
-    cx.replicas.shards.adopt(shard, entries);
+    cx.replicas.adopt_entries(shard, entries);
 }
 
 fn has_leader(cx: &Context<'_>, shard: ShardId) -> bool {
-    cx.replicas.shards.role(shard).is_none_or(|role| role.leader.is_some())
+    cx.replicas.shards().role(shard).is_none_or(|role| role.leader.is_some())
 }
 
 fn log_end(cx: &Context<'_>, shard: ShardId) -> (u64, u64) {
-    let shards = &cx.replicas.shards;
+    let shards = cx.replicas.shards();
     shards.last_term(shard).zip(shards.indexes(shard).map(|indexes| indexes.last)).unwrap_or_default()
 }
 
@@ -247,7 +247,7 @@ impl LogRepair {
         let origin = Origin::Witness(shard, node);
         if asked.next_tick <= cx.env.ticks
             && cx.calls.by_origin(origin).is_none()
-            && let Some(indexes) = cx.replicas.shards.indexes(shard)
+            && let Some(indexes) = cx.replicas.shards().indexes(shard)
         {
             let has_flushed = self.witnesses.get(&node).is_some_and(|witness| {
                 witness.last > log_end(cx, shard)
@@ -264,9 +264,9 @@ impl LogRepair {
 
     /// Adds what a node has sent to the local log.
     fn take(&mut self, cx: &mut Context<'_>, shard: ShardId, node: NodeId, mut witness: LogWitness) {
-        cx.replicas.shards.adopt_term(shard, witness.term);
+        cx.replicas.adopt_term(shard, witness.term);
         if let Some(((index, term, conf, state), replica)) =
-            witness.base.take().zip(cx.replicas.shards.replica(shard))
+            witness.base.take().zip(cx.replicas.shards().replica(shard))
             && let Some(envelope) =
                 Envelope::adopted(shard, replica, Base { index, term, conf, state, ..Base::default() })
         {
@@ -296,12 +296,13 @@ impl LogRepair {
 
     /// Sets the fence as soon as it is known.
     fn decide(&mut self, cx: &mut Context<'_>, shard: ShardId, voters: &BTreeSet<NodeId>) {
+        // A damaged log can name a slot that this hypercube does not have.
         let Some(placement) = cx.env.meta.placement_of(shard) else { return };
         let own = own_witness(cx, shard);
         // The responses only serve to find the leader then.
         let is_exact =
             own.certainty == Certainty::Exact && voters.iter().all(|node| self.asked.contains_key(node));
-        let own_floor = is_exact.then_some(own.seen);
+        let own_least_log = is_exact.then_some(own.seen);
         let others = other_replicas(cx, shard);
         self.witnesses.retain(|node, witness| {
             voters.contains(node) || others.contains(node) || witness.epoch > own.epoch
@@ -310,7 +311,7 @@ impl LogRepair {
         let knows_voters = if shard == ShardId::META {
             self.witnesses.values().all(|witness| witness.epoch <= cx.env.meta.epoch)
         } else {
-            cx.replicas.shards.trust(ShardId::META) == Trust::Full
+            cx.replicas.shards().trust(ShardId::META) == Trust::Full
         };
         let counted: BTreeMap<_, _> = self
             .witnesses
@@ -325,18 +326,19 @@ impl LogRepair {
             && (counted.values().any(|witness| witness.leads)
                 || details().all(|details| !details.is_provisional));
         self.vouched = self.vouched.or(details().filter_map(|details| details.vouched).min());
-        let before = if let Trust::Fenced { floor, .. } = cx.replicas.shards.trust(shard) {
-            Some(floor)
+        let before = if let Trust::Fenced { least_log, .. } = cx.replicas.shards().trust(shard) {
+            Some(least_log)
         } else {
             None
         };
-        let proven = [floor(placement, &counted), self.vouched].into_iter().flatten().filter(|_| is_complete);
-        let lowest = proven.chain(before).chain(own_floor).min();
-        if let Some(floor) = lowest {
-            cx.replicas.shards.fence(
+        let proven =
+            [least_log(placement, &counted), self.vouched].into_iter().flatten().filter(|_| is_complete);
+        let lowest = proven.chain(before).chain(own_least_log).min();
+        if let Some(least_log) = lowest {
+            cx.replicas.fence(
                 shard,
                 self.term(),
-                floor,
+                least_log,
                 leader.and_then(|node| placement.replica_on(node)),
             );
         }
@@ -344,7 +346,7 @@ impl LogRepair {
             && voters.iter().all(|node| self.responds(node))
             && others.iter().all(|node| self.asked.contains_key(node));
         // A log without a base has no entries.
-        let is_blocked = all_respond && lowest.is_none_or(|floor| self.longest() < floor.max((0, 1)));
+        let is_blocked = all_respond && lowest.is_none_or(|least_log| self.longest() < least_log.max((0, 1)));
         self.blocked_tick = is_blocked.then(|| self.blocked_tick.unwrap_or(cx.env.ticks));
         if cx.env.meta.feature_level >= feature::LOSSES {
             self.advance_loss(cx, shard, voters, lowest);

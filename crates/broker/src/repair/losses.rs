@@ -5,15 +5,16 @@ use std::collections::BTreeSet;
 use hcube_consensus::Trust;
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::{LossCause, LossChange, LossRecord};
+use hcube_core::meta::LossCause;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::{LossChange, LossRecord};
+use hcube_protocol::command::{Resumption, SlotCommand};
+use hcube_protocol::request::Request;
+use hcube_protocol::slot::LossOutcome;
 
-use crate::command::{Resumption, SlotCommand};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::replicas::Replicas;
-use crate::request::Request;
-use crate::slot::LossOutcome;
 
 const TIMEOUT_MS: u64 = 3_000;
 /// Ticks between two attempts to report a loss.
@@ -24,12 +25,12 @@ const STEP_TICKS: u64 = 5;
 pub(super) fn tick(cx: &mut Context<'_>) {
     if !cx.env.ticks.is_multiple_of(STEP_TICKS)
         || cx.env.meta.feature_level < feature::LOSSES
-        || cx.replicas.shards.trust(ShardId::META) != Trust::Full
+        || cx.replicas.shards().trust(ShardId::META) != Trust::Full
     {
         return;
     }
 
-    let open = cx.replicas.slots.iter().filter(|(_, replica)| replica.slot.has_open_loss());
+    let open = cx.replicas.slots().iter().filter(|(_, replica)| replica.slot.has_open_loss());
     for shard in
         open.map(|(shard, _)| *shard).filter(|shard| cx.replicas.is_ready_leader(*shard)).collect::<Vec<_>>()
     {
@@ -43,15 +44,15 @@ pub(super) fn tick(cx: &mut Context<'_>) {
 
 /// The replicas that were reset, and of which the metadata does not know yet.
 pub(super) fn unrecorded_resets(replicas: &Replicas) -> usize {
-    replicas.marks.reports().iter().filter(|(_, lost)| lost.cause != LossCause::OldDisks).count()
+    replicas.marks().reports().iter().filter(|(_, lost)| lost.cause != LossCause::OldDisks).count()
 }
 
 /// Lost offsets go to their slot first, which must not assign them.
 fn report(cx: &mut Context<'_>) {
-    for (shard, lost) in cx.replicas.marks.reports().to_vec() {
+    for (shard, lost) in cx.replicas.marks().reports().to_vec() {
         let id = lost.id;
         if cx.env.meta.loss_records.iter().any(|record| record.id == id) {
-            cx.replicas.marks.remove_report(id);
+            cx.replicas.end_loss_report(id);
         } else if let Some(slot) = shard.slot().filter(|_| !lost.ranges.is_empty()) {
             call(cx, id, Request::ReportLoss { slot, lost: Box::new(lost) });
         } else {
@@ -64,7 +65,9 @@ fn report(cx: &mut Context<'_>) {
 /// With the record, the local metadata also has all topics from before the loss.
 fn resume(cx: &mut Context<'_>, shard: ShardId) {
     let meta = &cx.env.meta;
-    let Some(LossOutcome { record, ends }) = cx.replicas.slots[&shard].slot.loss_outcome(shard, meta) else {
+    // No loss is open, or its record has not reached the local metadata.
+    let Some(LossOutcome { record, ends }) = cx.replicas.slots()[&shard].slot.loss_outcome(shard, meta)
+    else {
         return;
     };
     let id = record.id;
@@ -74,7 +77,7 @@ fn resume(cx: &mut Context<'_>, shard: ShardId) {
         let change = LossChange::Record { record, topics: topics.into_iter().collect() };
         return call(cx, id, Request::ChangeLosses(Box::new(change)));
     }
-    let is_idle = cx.replicas.shards.indexes(shard).is_some_and(|indexes| indexes.applied == indexes.last);
+    let is_idle = cx.replicas.shards().indexes(shard).is_some_and(|indexes| indexes.applied == indexes.last);
     if let Some(time_ms) = cx.replicas.time_ms(cx.env, shard).filter(|_| is_idle) {
         let resumption = Resumption { id, topics_version: meta.topics_version(), time_ms, ends };
         let _repeated = cx.replicas.propose_command(shard, &SlotCommand::Resume(resumption), None);

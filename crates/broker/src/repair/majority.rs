@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_core::history::ShardHistory;
 use hcube_core::ids::NodeId;
+use hcube_metadata::history::ShardHistory;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
@@ -47,7 +47,7 @@ pub(super) fn standing(
 
 #[cfg(test)]
 mod tests {
-    use hcube_core::history::HistoryPoint;
+    use hcube_metadata::history::HistoryPoint;
 
     use super::*;
 

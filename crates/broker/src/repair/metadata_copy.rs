@@ -3,11 +3,11 @@
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
+use hcube_protocol::Action;
+use hcube_protocol::damage::RepairJob;
+use hcube_protocol::genesis::Invitation;
 
-use crate::Action;
-use crate::damage::RepairJob;
 use crate::kernel::context::Context;
-use crate::start::Invitation;
 
 /// The pause after a copy: these ticks, and one more for each [`BYTES_PER_TICK`].
 const PAUSE_TICKS: u64 = 50;
@@ -24,7 +24,7 @@ pub(super) struct MetadataCopy {
 
 impl MetadataCopy {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let applied = cx.replicas.shards.indexes(ShardId::META).map_or(0, |indexes| indexes.applied);
+        let applied = cx.replicas.shards().indexes(ShardId::META).map_or(0, |indexes| indexes.applied);
         if applied > self.index && cx.env.ticks >= self.next_tick {
             self.renew(cx);
         }
@@ -34,7 +34,7 @@ impl MetadataCopy {
         let meta = &cx.env.meta;
         if meta.feature_level >= feature::REPAIR
             && let Some(member) = meta.members.get(&cx.env.node)
-            && let Some(invitation) = Invitation::new(meta, &cx.replicas.shards, member.node)
+            && let Some(invitation) = Invitation::new(meta, cx.replicas.shards(), member.node)
         {
             let identity = DiskIdentity {
                 incarnation: member.incarnation,

@@ -7,21 +7,20 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
 use hcube_log::{SortedFileId, SortedFileMeta};
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
+use hcube_protocol::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState};
+use hcube_protocol::{Action, ReceiveError};
 
 use super::archived::fetch_archived;
 use super::copies::combined_batch;
 use super::fit::{Misfit, combined, marks_of};
 use super::spare::SpareSearch;
-use crate::command::PartitionId;
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::dropped::{chunks_changed, drop_deleted};
 use crate::kernel::fetched::chunk_of;
-
 use crate::kernel::replicas::unreadable::UnreadableRun;
-use crate::request::{Answer, Error, Request, StoredBatch};
-use crate::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState};
-use crate::{Action, ReceiveError};
 
 const FETCH_TIMEOUT_MS: u64 = 2_000;
 const RETRY_TICKS: u64 = 5;
@@ -84,17 +83,18 @@ impl RecordRepairs {
         while self.transfer.is_none() {
             let runs = cx
                 .replicas
-                .slots
+                .slots()
                 .iter()
                 .flat_map(|(shard, replica)| replica.unreadable.iter().map(|run| (*shard, *run)));
             let due = runs.filter(|(_, run)| run.retry_tick <= cx.env.ticks);
+            // No run is due for another attempt.
             let Some((shard, run)) = due.min_by_key(|(_, run)| run.retry_tick) else { return };
             self.start(cx, shard, run, false);
         }
     }
 
     fn start(&mut self, cx: &mut Context<'_>, shard: ShardId, run: UnreadableRun, is_prefix: bool) {
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let state = replica
             .slot
             .partition(run.partition)
@@ -249,8 +249,11 @@ impl RecordRepairs {
 impl Transfer {
     /// The partition, if its records are still unreadable.
     fn own<'c>(&self, cx: &'c Context<'_>) -> Option<&'c PartitionState> {
-        let replica =
-            cx.replicas.slots.get(&self.file.shard).filter(|replica| replica.replica == self.file.replica)?;
+        let replica = cx
+            .replicas
+            .slots()
+            .get(&self.file.shard)
+            .filter(|replica| replica.replica == self.file.replica)?;
         replica.unreadable.at(self.run.partition, self.run.first)?;
         replica.slot.partition(self.run.partition)
     }
@@ -372,18 +375,12 @@ impl Transfer {
     /// Fails if the replica has changed so that the records no longer fit.
     fn install(&self, cx: &mut Context<'_>, file: SortedFileMeta) -> Option<()> {
         let (chunk, fetched) = self.written?;
-        let marks = combined(self.own(cx)?, fetched, chunk.end, self.is_prefix).ok()?;
-        let replica = cx.replicas.slots.get_mut(&file.id.shard)?;
-        let has_holes = self.has_holes || replica.slot.partition(self.run.partition)?.is_compacted();
+        let own = self.own(cx)?;
+        let marks = combined(own, fetched, chunk.end, self.is_prefix).ok()?;
+        let has_holes = self.has_holes || own.is_compacted();
         let offsets = if self.is_prefix { 0 } else { chunk.first }..chunk.end;
-        replica.files.insert(file.id, file);
-        replica.slot.splice(
-            self.run.partition,
-            offsets.clone(),
-            Some(chunk),
-            if has_holes { marks.with_holes() } else { marks },
-        );
-        replica.unreadable.remove(self.run.partition, offsets);
+        let marks = if has_holes { marks.with_holes() } else { marks };
+        cx.replicas.install_repaired(self.run.partition, offsets, (file, chunk), marks);
         chunks_changed(cx, file.id.shard, self.run.partition);
         Some(())
     }
@@ -392,8 +389,10 @@ impl Transfer {
     fn postpone(self, cx: &mut Context<'_>) {
         cx.actions.extend(self.written.map(|_| Action::RemoveFiles(vec![self.file])));
         // Without a leader, this peer may not know all replicas.
-        let has_leader = cx.replicas.shards.role(self.file.shard).is_some_and(|role| role.leader.is_some());
-        let Some(replica) = cx.replicas.slots.get_mut(&self.file.shard) else { return };
+        let has_leader = cx.replicas.shards().role(self.file.shard).is_some_and(|role| role.leader.is_some());
+        // The replica was destroyed during the attempt.
+        let Some(replica) = cx.replicas.slots().get(&self.file.shard) else { return };
+        // The records were deleted or replaced during the attempt.
         let Some(mut run) = replica.unreadable.at(self.run.partition, self.run.first) else { return };
         let Refusals { count, is_uncertain, has_misfit, damage_end, .. } = self.refusals;
         let is_certain = count == self.senders.len() && !is_uncertain && has_leader;
@@ -406,25 +405,26 @@ impl Transfer {
         run.end = damage_end.filter(|end| *end > run.first).map_or(run.end, |end| end.min(run.end));
         run.retry_tick =
             cx.env.ticks + if run.is_lost && !run.is_skipped { LOST_RETRY_TICKS } else { RETRY_TICKS };
-        replica.unreadable.replace(run);
+        cx.replicas.update_unreadable(self.file.shard, run);
     }
 }
 
 /// Lets holes replace the lost records of a partition, unless a last attempt finds them.
 pub(super) fn skip_lost(cx: &mut Context<'_>, partition: PartitionId) -> Result<(), Error> {
-    for replica in cx.replicas.slots.values_mut() {
-        let Some(state) = replica.slot.partition(partition) else { continue };
-        for run in replica.unreadable.iter_mut().filter(|run| run.partition == partition && run.is_lost) {
-            // Readers need a record after each hole.
-            if (run.first + 1..=run.end).contains(&state.visible_end().0) || run.end == state.next_offset() {
-                return Err(Error::Invalid(format!(
-                    "the newest message of partition {} is lost; publish another one there first",
-                    partition.1
-                )));
-            }
-            if !std::mem::replace(&mut run.is_skipped, true) {
-                run.retry_tick = 0;
-            }
+    let slots = cx.replicas.slots().iter();
+    let runs = slots.flat_map(|(shard, replica)| replica.unreadable.iter().map(|run| (*shard, *run)));
+    for (shard, run) in Vec::from_iter(runs.filter(|(_, run)| run.partition == partition && run.is_lost)) {
+        // The topic was deleted.
+        let Some(state) = cx.replicas.partition(shard, partition) else { continue };
+        // Readers need a record after each hole.
+        if (run.first + 1..=run.end).contains(&state.visible_end().0) || run.end == state.next_offset() {
+            return Err(Error::Invalid(format!(
+                "the newest message of partition {} is lost; publish another one there first",
+                partition.1
+            )));
+        }
+        if !run.is_skipped {
+            cx.replicas.update_unreadable(shard, UnreadableRun { is_skipped: true, retry_tick: 0, ..run });
         }
     }
     Ok(())

@@ -2,10 +2,10 @@
 
 use hcube_core::feature;
 use hcube_log::SortedFileMeta;
+use hcube_protocol::Action;
+use hcube_protocol::damage::{DiskPart, RepairJob, ScrubReport};
 use serde::{Deserialize, Serialize};
 
-use crate::Action;
-use crate::damage::{DiskPart, RepairJob, ScrubReport};
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
 use crate::kernel::replicas::Replicas;
@@ -38,7 +38,7 @@ pub(super) struct Scrubber {
 }
 
 fn files(replicas: &Replicas) -> impl Iterator<Item = &SortedFileMeta> {
-    replicas.slots.values().flat_map(|replica| replica.files.values())
+    replicas.slots().values().flat_map(|replica| replica.files.values())
 }
 
 impl Scrubber {
@@ -56,6 +56,7 @@ impl Scrubber {
             cx.actions.push(Action::Repair(RepairJob::LoadScrub));
         }
         let interval_ms = cx.env.config.scrub_interval_ms;
+        // A scrub runs, its last state is still being read, or scrubs only run on request.
         let Some(loaded_ms) = self.loaded_ms.filter(|_| interval_ms > 0 && !self.state.is_running) else {
             return;
         };
@@ -161,10 +162,13 @@ mod tests {
     fn a_scrub_pauses_between_files_continues_after_a_restart_and_is_repeated() {
         let mut kernel = Kernel::sole();
         std::sync::Arc::make_mut(&mut kernel.env.meta).feature_level = feature::REPAIR;
-        let ids =
-            [1, 2].map(|generation| SortedFileId { shard: ShardId(1), generation, ..Default::default() });
-        let files = ids.map(|id| (id, SortedFileMeta { id, bytes: 1 << 20, ..Default::default() }));
-        kernel.replicas.slots.get_mut(&ShardId(1)).unwrap().files.extend(files);
+        let shard = ShardId(1);
+        let replica = kernel.replicas.slots()[&shard].replica;
+        let ids = [1, 2].map(|generation| SortedFileId { shard, replica, generation });
+        for id in ids {
+            let file = SortedFileMeta { id, bytes: 1 << 20, ..Default::default() };
+            kernel.replicas.move_records(shard, 0, &Default::default(), Some(file));
+        }
         let step = |kernel: &mut Kernel, scrub: &mut Scrubber, after_ms| {
             kernel.env.now.mono_ms += after_ms;
             kernel.env.now.wall_ms += after_ms;

@@ -7,10 +7,9 @@ use std::ops::Range;
 
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
-
-use crate::command::{PartitionId, SlotCommand};
-use crate::damage::LogWitness;
-use crate::request::{Answer, Error, Request, StoredBatch};
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::damage::LogWitness;
+use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 
 #[derive(Debug, Default)]
 pub(super) struct SpareSearch {
@@ -41,6 +40,7 @@ impl SpareSearch {
         let mut next = offsets.start;
         let mut batches = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.link.is_committed) {
+            // Only publishes have records.
             let Ok(SlotCommand::Publish { partition, base_offset, timestamp_ms, batch, .. }) =
                 SlotCommand::decode(entry.data)
             else {

@@ -9,19 +9,20 @@ use bytes::Bytes;
 use hcube_consensus::{CommittedEntry, EntryKind};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{LossCause, LossChange, LossRecord, LostRange, MetaCommand};
+use hcube_core::meta::LossCause;
 use hcube_core::record::{BATCH_OFFSETS_MAX, HEADER_BYTES, offsets_of_damaged};
 use hcube_core::rng::Rng;
 use hcube_log::{DamagedEntry, Entry, EntryLink};
+use hcube_metadata::{LossChange, LossRecord, LostRange, MetaCommand};
+use hcube_protocol::command::{LostEntries, PUBLISH_HEADER_BYTES, SlotCommand};
+use hcube_protocol::damage::{CopiedEntry, LogWitness};
+use hcube_protocol::request::Request;
+use hcube_protocol::slot::SlotStateMachine;
+use hcube_protocol::transaction::TransactionMark;
 
 use super::copies::combined_entry;
-use crate::command::{LostEntries, PUBLISH_HEADER_BYTES, SlotCommand};
-use crate::damage::{CopiedEntry, LogWitness};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
-use crate::request::Request;
-use crate::slot::SlotStateMachine;
-use crate::transaction::TransactionMark;
 
 const TIMEOUT_MS: u64 = 2_000;
 /// The kind of an entry that is no change of the configuration.
@@ -76,15 +77,15 @@ impl Survey {
         if nodes.iter().any(|node| cx.calls.by_origin(Origin::Survey(shard, *node)).is_some()) {
             return None;
         }
-        let (index, term, _) = cx.replicas.shards.snapshot_point(shard)?;
+        let (index, term, _) = cx.replicas.shards().snapshot_point(shard)?;
         let place = [shard.0.into(), goal.seen.0, goal.seen.1];
         let survey = Self {
             shard,
             goal,
             last: (term, index),
             is_committed: true,
-            own_last: cx.replicas.shards.indexes(shard)?.last,
-            slot: cx.replicas.slots.get(&shard).map(|replica| replica.slot.clone()),
+            own_last: cx.replicas.shards().indexes(shard)?.last,
+            slot: cx.replicas.slots().get(&shard).map(|replica| replica.slot.clone()),
             nodes,
             responses: BTreeMap::new(),
             entries: Vec::new(),
@@ -246,7 +247,8 @@ impl Survey {
 impl Bridge {
     /// Appends its entries that follow the local log directly.
     pub fn extend_log(&self, cx: &mut Context<'_>, shard: ShardId) {
-        let Some(last) = cx.replicas.shards.indexes(shard).map(|indexes| indexes.last) else { return };
+        // The replica was destroyed since the survey.
+        let Some(last) = cx.replicas.shards().indexes(shard).map(|indexes| indexes.last) else { return };
         let following = self.entries.iter().filter(|entry| entry.index > last).zip(last + 1..);
         following
             .take_while(|(entry, index)| entry.index == *index)
@@ -255,15 +257,14 @@ impl Bridge {
 
     /// Appends the entry for an unknown end, in a term that no replica has seen. Returns its term and index.
     pub fn close(&self, cx: &mut Context<'_>, shard: ShardId, term: u64) -> Option<(u64, u64)> {
-        let index = cx.replicas.shards.indexes(shard)?.last + 1;
+        let index = cx.replicas.shards().indexes(shard)?.last + 1;
         append(cx, shard, Entry { index, term, kind: NORMAL, data: self.unknown_end.clone() });
-        (cx.replicas.shards.indexes(shard)?.last == index).then_some((term, index))
+        (cx.replicas.shards().indexes(shard)?.last == index).then_some((term, index))
     }
 }
 
 fn append(cx: &mut Context<'_>, shard: ShardId, entry: Entry) {
-    let shards = &mut cx.replicas.shards;
-    let link = EntryLink { previous_term: shards.last_term(shard), is_committed: false };
-    shards.adopt_term(shard, entry.term);
-    shards.adopt(shard, std::iter::once((entry, link)));
+    let link = EntryLink { previous_term: cx.replicas.shards().last_term(shard), is_committed: false };
+    cx.replicas.adopt_term(shard, entry.term);
+    cx.replicas.adopt_entries(shard, std::iter::once((entry, link)));
 }

@@ -7,14 +7,14 @@ use hcube_consensus::Trust;
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_log::{Certainty, DamagedEntry, LogPosition, Salvage, SpareEntry};
+use hcube_protocol::Action;
+use hcube_protocol::damage::{CopiedEntry, LogWitness, RepairJob, WitnessDetails};
+use hcube_protocol::request::{Answer, Error, Request};
 
-use super::floor::possible_voters;
-use crate::Action;
-use crate::damage::{CopiedEntry, LogWitness, RepairJob, WitnessDetails};
+use super::least_log::possible_voters;
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
 use crate::kernel::replicas::Replicas;
-use crate::request::{Answer, Error, Request};
 
 /// The size of an entry in a response, without its data.
 const ENTRY_BYTES: u64 = 32;
@@ -34,7 +34,7 @@ impl WitnessReads {
         let Request::WitnessLog { shard, epoch, from, .. } = cx.calls[id].request else {
             unreachable!("another request")
         };
-        let shards = &cx.replicas.shards;
+        let shards = cx.replicas.shards();
         if shards.replica(shard).is_none() && shards.trust(ShardId::META) != Trust::Full {
             // This node does not know yet whether it had a replica.
             return cx.finish(id, Err(Error::Overloaded));
@@ -74,6 +74,7 @@ impl WitnessReads {
     }
 
     pub fn entries_read(&mut self, cx: &mut Context<'_>, id: CallId, data: Vec<Bytes>) {
+        // The call has timed out or was cancelled during the read.
         let Some((mut witness, first)) = self.0.remove(&id).filter(|_| cx.calls.get(id).is_some()) else {
             return;
         };
@@ -115,6 +116,7 @@ impl WitnessReads {
     }
 
     pub fn damaged_read(&mut self, cx: &mut Context<'_>, id: CallId, copy: Option<DamagedEntry>) {
+        // The call has timed out or was cancelled during the read.
         let Some((mut witness, _)) = self.0.remove(&id).filter(|_| cx.calls.get(id).is_some()) else {
             return;
         };
@@ -126,7 +128,7 @@ impl WitnessReads {
 
 /// Without entries.
 pub(super) fn own_witness(cx: &Context<'_>, shard: ShardId) -> LogWitness {
-    let shards = &cx.replicas.shards;
+    let shards = cx.replicas.shards();
     let role = shards.role(shard);
     let last =
         shards.last_term(shard).zip(shards.indexes(shard).map(|indexes| indexes.last)).unwrap_or_default();
@@ -144,15 +146,17 @@ pub(super) fn own_witness(cx: &Context<'_>, shard: ShardId) -> LogWitness {
         witness.term = witness.term.max(salvage.term);
         witness.seen = last.max(salvage.last);
         witness.certainty =
-            if cx.replicas.marks.is_rewound() { Certainty::Unknown } else { salvage.certainty };
-    } else if shards.trust(shard) != Trust::Full || cx.replicas.lost.iter().any(|(lost, _)| *lost == shard) {
+            if cx.replicas.marks().is_rewound() { Certainty::Unknown } else { salvage.certainty };
+    } else if shards.trust(shard) != Trust::Full || cx.replicas.lost().iter().any(|(lost, _)| *lost == shard)
+    {
         witness.certainty = Certainty::Unknown;
     }
     witness
 }
 
 fn own_details(cx: &Context<'_>, shard: ShardId) -> WitnessDetails {
-    let Replicas { shards, marks, .. } = &*cx.replicas;
+    let shards = cx.replicas.shards();
+    let marks = cx.replicas.marks();
     let meta = &cx.env.meta;
     let may_know_more = |node| node != cx.env.node && !meta.is_gone(node) && !marks.has_heard(node);
     WitnessDetails {
@@ -166,11 +170,11 @@ fn own_details(cx: &Context<'_>, shard: ShardId) -> WitnessDetails {
 }
 
 fn salvage(replicas: &Replicas, shard: ShardId) -> Option<&Salvage> {
-    replicas.damage.as_ref()?.shards.get(&shard).filter(|_| replicas.shards.trust(shard) != Trust::Full)
+    replicas.damage()?.shards.get(&shard).filter(|_| replicas.shards().trust(shard) != Trust::Full)
 }
 
 fn entry_at(replicas: &Replicas, shard: ShardId, index: u64) -> Option<(CopiedEntry, LogPosition)> {
-    let in_log = replicas.shards.describe_entry(shard, index).zip(replicas.shards.position(shard, index));
+    let in_log = replicas.shards().describe_entry(shard, index).zip(replicas.shards().position(shard, index));
     let in_log = in_log.map(|((term, kind, link), position)| {
         (CopiedEntry { index, term, kind, link, data: Bytes::new() }, position)
     });

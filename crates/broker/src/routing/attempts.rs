@@ -1,14 +1,14 @@
 //! Keeps requests for coordinators away from peers that are paused or were paused.
 
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::coordinator::is_local;
+use hcube_protocol::request::{Error, Request};
+use hcube_protocol::transaction::TransactionChange;
+use hcube_protocol::{Action, Frame, Now};
 
 use super::Router;
-use crate::coordinator::is_local;
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::request::{Error, Request};
-use crate::transaction::TransactionChange;
-use crate::{Action, Frame, Now};
 
 /// How long the first attempts of a request wait for another peer, in milliseconds. A paused leader is replaced long before its
 /// link breaks.
@@ -48,6 +48,7 @@ impl Router {
     /// Ends an attempt whose time is over. The next one goes to another voter, which may know a new leader.
     pub fn end_attempt(&mut self, cx: &mut Context<'_>, id: CallId) {
         cx.calls.wake_at(id, u64::MAX);
+        // The response or the deadline came first.
         let Some(call @ Call { state: CallState::Forwarded(silent), .. }) = cx.calls.get(id) else {
             return;
         };
@@ -64,6 +65,7 @@ impl Router {
 
 /// Limits the time that a forwarded request waits for a coordinator, or for the name of one.
 pub(crate) fn limit_attempt(cx: &mut Context<'_>, id: CallId) {
+    // The call has failed at once, or its first peer limits the attempts.
     let Some(call) = cx.calls.get(id).filter(|call| !call.is_forwarded()) else { return };
     let is_limited = match call.request {
         Request::Transact { .. } => call.request.properties().retry_safe,

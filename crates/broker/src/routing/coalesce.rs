@@ -1,10 +1,10 @@
 //! Coalescing of identical polls, which delivers records along a tree.
 //!
 //! Polls travel only along the edges of the hypercube. The routes from all peers to the peer that serves a partition
-//! form a tree, see [`hcube_core::cube::Cube::route`]. Each peer on the way forwards only the first of several identical
+//! form a tree, see [`hcube_metadata::cube::Cube::route`]. Each peer on the way forwards only the first of several identical
 //! polls and gives its response to all of them. So a leader sends each batch to at most D peers (D is the dimension of
 //! the hypercube), regardless of the number of subscribers. With several zones, each has such a tree, see
-//! [`hcube_core::cube::Zones::next_hop`].
+//! [`hcube_metadata::cube::Zones::next_hop`].
 //!
 //! Each peer also keeps recent responses for one second, for polls that arrive late.
 
@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_core::ids::Vertex;
 use hcube_core::record::Batch;
+use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 
 use crate::kernel::calls::call::{CallId, CallState, PollKey, PollParams};
 use crate::kernel::context::Context;
-use crate::request::{Answer, Error, Request, StoredBatch};
 
 /// How long responses are kept for late polls.
 const RECENT_TICKS: u64 = 10;
@@ -52,7 +52,7 @@ struct RecentResponse {
     batches: Vec<StoredBatch>,
     high_watermark: u64,
     log_start: u64,
-    ends: Option<crate::transaction::IsolatedEnds>,
+    ends: Option<hcube_protocol::transaction::IsolatedEnds>,
     /// The path of the request, from the next peer to the one that handled it.
     onward: Vec<Vertex>,
 }
@@ -155,6 +155,7 @@ impl Coalescer {
         path: &[Vertex],
     ) {
         let call = &mut cx.calls[id];
+        // An error is not shared: the other polls continue on their own.
         let Ok(Answer::Pulled { batches, high_watermark, log_start, ends, .. }) = result else { return };
         // After an empty response the other polls continue to wait: their time may not be up yet.
         let (Some(key), Some(last)) = (call.poll, batches.last()) else { return };
@@ -215,6 +216,7 @@ impl Coalescer {
 
     /// Ends the coalescing of a poll. Polls that waited for its response continue on their own.
     pub fn leave_poll(&mut self, cx: &mut Context<'_>, id: CallId) {
+        // The call has ended, or was not coalesced.
         let Some(key) = cx.calls.get_mut(id).and_then(|call| call.poll.take()) else { return };
         self.release(cx, key, id);
     }
@@ -231,6 +233,7 @@ impl Coalescer {
     pub fn resume_poll(&mut self, cx: &mut Context<'_>, id: CallId) {
         let now_ms = cx.env.now.mono_ms;
         self.leave_poll(cx, id);
+        // The call has ended, or has continued already.
         let Some(call) = cx.calls.get_mut(id).filter(|call| call.state == CallState::Coalesced) else {
             return;
         };

@@ -1,12 +1,12 @@
 //! Ends the waits for peers that do not respond, so that clients can go elsewhere.
 
 use hcube_core::ids::NodeId;
+use hcube_protocol::request::{Error, ServedBy};
+use hcube_protocol::{Action, Frame};
 
 use super::Router;
 use crate::kernel::calls::call::{Call, CallState, Origin};
 use crate::kernel::context::Context;
-use crate::request::{Error, ServedBy};
-use crate::{Action, Frame};
 
 impl Router {
     /// The other peer may not notice the silence. So its own calls stay, and it is informed of those that end.

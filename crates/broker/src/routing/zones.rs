@@ -1,9 +1,9 @@
 //! Routing with zones: reads go to a replica in the zone of this peer, and requests leave a zone at most once.
 
-use hcube_core::cube::Zones;
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_metadata::cube::Zones;
 
 use crate::kernel::context::Context;
 

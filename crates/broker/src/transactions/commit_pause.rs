@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::TopicId;
 use hcube_core::tree::CollectTree as _;
-
-use crate::slot::CoordinatedTransaction;
-use crate::transaction::PauseTicket;
+use hcube_protocol::slot::CoordinatedTransaction;
+use hcube_protocol::transaction::PauseTicket;
 
 /// Pauses that overlap end by themselves after this many milliseconds together.
 const PAUSE_MS: u64 = 5_000;

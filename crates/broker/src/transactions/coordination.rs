@@ -9,20 +9,20 @@ use std::mem::take;
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::{ShardId, TopicId};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::request::{Answer, Error, Request};
+use hcube_protocol::slot::{TransactionalIdState, TransactionalIds};
+use hcube_protocol::transaction::{
+    Participant, PauseTicket, ProducerEpoch, Serial, TransactionAnswer, TransactionChange,
+    TransactionCommand, TransactionEnd, TransactionError, TransactionQuery, TransactionalId,
+};
 
 use super::commit_pause::CommitPauses;
 use super::{CALL_TIMEOUT_MS, check_share};
-use crate::command::SlotCommand;
 use crate::kernel::calls::call::{Blocked, CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Answer, Error, Request};
-use crate::slot::{TransactionalIdState, TransactionalIds};
-use crate::transaction::{
-    Participant, PauseTicket, ProducerEpoch, Serial, TransactionAnswer, TransactionChange,
-    TransactionCommand, TransactionEnd, TransactionError, TransactionQuery, TransactionalId,
-};
 
 /// How long the response to an end waits for the markers, in milliseconds. With them, a client reads its own commit.
 const MARKERS_WAIT_MS: u64 = 1_000;
@@ -141,7 +141,7 @@ impl Coordination {
         topics: &[TopicId],
     ) -> Result<Answer, Blocked> {
         let now_ms = cx.env.now.mono_ms;
-        let indexes = cx.replicas.shards.indexes(shard).expect("a leader has a log");
+        let indexes = cx.replicas.shards().indexes(shard).expect("a leader has a log");
 
         let term = cx.replicas.ready_term(shard).expect("a leader has a term");
         self.pauses.begin(pause, topics, PauseTicket { term, index: indexes.last }, now_ms);
@@ -172,7 +172,8 @@ impl Coordination {
     /// Follows the replicated state of a transaction, and takes its next step.
     fn advance_transaction(&mut self, cx: &mut Context<'_>, key: &TransactionKey) {
         let (shard, id) = key;
-        let state = cx.replicas.slots.get(shard).and_then(|replica| replica.slot.transactional_ids().get(id));
+        let state =
+            cx.replicas.slots().get(shard).and_then(|replica| replica.slot.transactional_ids().get(id));
         let Some((state, transaction)) = state.and_then(|state| Some((state, state.transaction.as_ref()?)))
         else {
             let waiting = self.progress.remove(key).map(|progress| progress.waiting);
@@ -200,6 +201,7 @@ impl Coordination {
     fn deliver_outcome(&mut self, cx: &mut Context<'_>, key: &TransactionKey) {
         let (shard, id) = key;
         loop {
+            // The transaction is undecided or complete, or its completion is proposed.
             let Some(TransactionProgress { serial, delivery: Some(delivery), has_proposed: false, .. }) =
                 self.progress.get_mut(key)
             else {
@@ -231,6 +233,7 @@ impl Coordination {
     ) {
         let key = (shard, end.id);
         let progress = self.progress.get_mut(&key).filter(|progress| progress.serial == end.serial);
+        // The transaction was completed since the request.
         let Some(delivery) = progress.and_then(|progress| progress.delivery.as_mut()) else { return };
         delivery.in_flight -= 1;
         if is_delivered {
@@ -305,7 +308,7 @@ impl Coordination {
 }
 
 fn transactional_ids<'c>(cx: &'c Context<'_>, shard: ShardId) -> &'c TransactionalIds {
-    cx.replicas.slots[&shard].slot.transactional_ids()
+    cx.replicas.slots()[&shard].slot.transactional_ids()
 }
 
 /// The space for transactional IDs in a slot: 2 of its 7 MiB.
@@ -320,7 +323,7 @@ fn change_command(
     change: TransactionChange,
 ) -> SlotCommand {
     let term = cx.replicas.leadership(shard).and_then(|leadership| leadership.term).unwrap_or_default();
-    let latest_ms = cx.replicas.slots.get(&shard).map_or(0, |replica| replica.slot.timestamp_ms());
+    let latest_ms = cx.replicas.slots().get(&shard).map_or(0, |replica| replica.slot.timestamp_ms());
     let time_ms = cx.replicas.time_ms(cx.env, shard).map(|time_ms| time_ms.max(latest_ms));
     SlotCommand::Transaction(TransactionCommand::Change { id: id.clone(), change, term, time_ms })
 }

@@ -1,7 +1,7 @@
 //! The leader of a partition as a participant of transactions.
 //!
-//! The first batch of a transaction needs a *grant*: the coordinator has said that the transaction is open and has this participant. So
-//! its outcome will come. The outcome revokes the grant, also one that is still on its way, so no late batch begins it again.
+//! The first batch of a transaction needs a *permit*: the coordinator has said that the transaction is open and has this participant. So
+//! its outcome will come. The outcome revokes the permit, also one that is still on its way, so no late batch begins it again.
 
 mod reused_sequences;
 
@@ -11,34 +11,34 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::limits::BATCH_RECORDS_MAX;
 use hcube_core::record::Batch;
+use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::held;
+use hcube_protocol::request::{Answer, Error, Request, TransactionalPublish};
+use hcube_protocol::slot::{OpenTransaction, PartitionState};
+use hcube_protocol::transaction::{
+    Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionCommand,
+    TransactionEnd, TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef,
+    TransactionalId,
+};
 
 use self::reused_sequences::has_used_sequence;
 use super::{CALL_TIMEOUT_MS, check_share};
-use crate::command::{PartitionId, SlotCommand};
-use crate::held;
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::proposals::PublishDecision;
 use crate::kernel::replicas::SlotReplica;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Answer, Error, Request, TransactionalPublish};
-use crate::slot::{OpenTransaction, PartitionState};
-use crate::transaction::{
-    Participant, ProducerEpoch, Serial, TransactionAnswer, TransactionChange, TransactionCommand,
-    TransactionEnd, TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef,
-    TransactionalId,
-};
 
 /// Transactions that are open in one partition. A tenant gets half of them.
 const OPEN_MAX: usize = 1_000;
 /// Bytes that a transaction may hold in a partition.
 const HELD_BYTES_MAX: usize = 1 << 20;
-/// A grant that no outcome has revoked is forgotten after this many milliseconds.
-const GRANT_MS: u64 = 30_000;
+/// A permit that no outcome has revoked is forgotten after this many milliseconds.
+const PERMIT_MS: u64 = 30_000;
 
 #[derive(Debug)]
-struct JoinGrant {
+struct JoinPermit {
     producer: ProducerEpoch,
     join_call: u64,
     since_ms: u64,
@@ -58,7 +58,7 @@ pub struct OldestTransaction {
 
 #[derive(Debug, Default)]
 pub(crate) struct Participation {
-    grants: BTreeMap<GrantKey, JoinGrant>,
+    permits: BTreeMap<PermitKey, JoinPermit>,
     /// By the numbers of their calls.
     questions: BTreeMap<u64, Question>,
     /// The transactions that were open at the last inquiry.
@@ -76,21 +76,21 @@ pub(crate) enum Joining {
     Unknown,
 }
 
-type GrantKey = (ShardId, PartitionId, TransactionalId);
+type PermitKey = (ShardId, PartitionId, TransactionalId);
 
 /// A request of a participant to a coordinator.
 #[derive(Debug)]
 enum Question {
     /// Whether the batch of this call may begin a transaction.
-    Join(GrantKey, CallId),
+    Join(PermitKey, CallId),
     /// Whether the coordinator still has a transaction. If not, this is its end.
     Inquire(TransactionEnd),
 }
 
 impl Participation {
     pub fn revoke(&mut self, shard: ShardId, end: &TransactionEnd) {
-        if !failpoints::is_enabled(Failpoint::GrantSurvivesEnd) {
-            self.grants.remove(&(shard, end.participant.partition, end.id.clone()));
+        if !failpoints::is_enabled(Failpoint::PermitSurvivesEnd) {
+            self.permits.remove(&(shard, end.participant.partition, end.id.clone()));
         }
     }
 
@@ -131,7 +131,7 @@ impl Participation {
         partition: PartitionId,
         batch: &Batch,
     ) -> Result<Joining, Blocked> {
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let writer = batch.producer().id;
         let joining = match &call.request {
             Request::PublishInTransaction(_) if writer == ProducerId::NONE => {
@@ -170,12 +170,12 @@ impl Participation {
             let is_valid = stamp > serial.index || failpoints::is_enabled(Failpoint::LateHoldAccepted);
             return if is_valid { Ok(joining) } else { refused(TransactionError::InvalidState) };
         }
-        // A leader that has not begun the transaction also needs a grant.
-        let grant = self.grants.get(&(shard, partition, transaction.id.clone()));
-        match grant.map(|grant| (grant.serial, grant.valid_stamp)) {
+        // A leader that has not begun the transaction also needs a permit.
+        let permit = self.permits.get(&(shard, partition, transaction.id.clone()));
+        match permit.map(|permit| (permit.serial, permit.valid_stamp)) {
             None | Some((Some(_), None)) => Ok(Joining::Unknown),
-            // The grant is on its way, or the coordinator has lost the open transaction.
-            Some((granted, _)) if granted != Some(serial) => Err(Blocked::Park),
+            // The permit is on its way, or the coordinator has lost the open transaction.
+            Some((permitted, _)) if permitted != Some(serial) => Err(Blocked::Park),
             Some((_, Some(valid)))
                 if stamp < valid && !failpoints::is_enabled(Failpoint::LateBatchAccepted) =>
             {
@@ -193,7 +193,7 @@ impl Participation {
         TransactionRef { id, producer, .. }: &TransactionRef,
         writer: ProducerId,
     ) -> Result<Joining, Blocked> {
-        let replica = &cx.replicas.slots[&shard];
+        let replica = &cx.replicas.slots()[&shard];
         let open = replica.leadership.proposals.joined(&replica.slot, partition, id);
         if let Some(open) = open.filter(|open| open.producer == *producer) {
             let is_same = open.writer == writer;
@@ -203,9 +203,9 @@ impl Participation {
                 refused(TransactionError::InvalidState)
             };
         }
-        match self.grants.get(&(shard, partition, id.clone())) {
-            Some(JoinGrant { serial: None, .. }) => Err(Blocked::Park),
-            Some(&JoinGrant { serial: Some(serial), producer: granted, .. }) if granted == *producer => {
+        match self.permits.get(&(shard, partition, id.clone())) {
+            Some(JoinPermit { serial: None, .. }) => Err(Blocked::Park),
+            Some(&JoinPermit { serial: Some(serial), producer: permitted, .. }) if permitted == *producer => {
                 if open.is_some() {
                     // Its coordinator has lost the open one. The next inquiry ends it.
                     Err(Blocked::Park)
@@ -222,7 +222,7 @@ impl Participation {
         }
     }
 
-    /// Decides how to handle a batch that is held until its transaction commits. `None` if it needs a grant first.
+    /// Decides how to handle a batch that is held until its transaction commits. `None` if it needs a permit first.
     pub fn hold_step(
         &self,
         cx: &Context<'_>,
@@ -240,7 +240,7 @@ impl Participation {
         // One at a time, so that the state has all that is held.
         if cx
             .replicas
-            .slots
+            .slots()
             .get(&shard)
             .is_some_and(|replica| replica.leadership.proposals.transaction_index(partition, id).is_some())
         {
@@ -273,7 +273,7 @@ impl Participation {
         Ok(Some(LeaderStep::Propose(command)))
     }
 
-    /// Asks for the grant that a call needs. The call waits.
+    /// Asks for the permit that a call needs. The call waits.
     pub fn join_transaction(&mut self, cx: &mut Context<'_>, call: CallId, shard: ShardId) {
         let (Some(Request::PublishInTransaction(publish)), Some(slot)) =
             (cx.calls.get(call).map(|call| &call.request), shard.slot())
@@ -294,9 +294,9 @@ impl Participation {
             Request::QueryTransaction { id, query: TransactionQuery::Verify { producer, participant } }
         };
         let join_call = cx.calls.new_id();
-        let grant =
-            JoinGrant { producer, join_call, since_ms: cx.env.now.mono_ms, serial: None, valid_stamp: None };
-        self.grants.insert(key.clone(), grant);
+        let permit =
+            JoinPermit { producer, join_call, since_ms: cx.env.now.mono_ms, serial: None, valid_stamp: None };
+        self.permits.insert(key.clone(), permit);
         cx.park(call);
         self.questions.insert(join_call, Question::Join(key, call));
         cx.call(Origin::Participation(shard, join_call), request, CALL_TIMEOUT_MS);
@@ -306,28 +306,31 @@ impl Participation {
     fn joined(
         &mut self,
         cx: &mut Context<'_>,
-        key: &GrantKey,
+        key: &PermitKey,
         join_call: u64,
         call: CallId,
         result: Result<Answer, Error>,
     ) {
-        let grants = &mut self.grants;
-        let Some(grant) = grants.get_mut(key).filter(|grant| grant.join_call == join_call) else { return };
+        let permits = &mut self.permits;
+        // The transaction has ended, or a later request has replaced this one.
+        let Some(permit) = permits.get_mut(key).filter(|permit| permit.join_call == join_call) else {
+            return;
+        };
         match result {
-            Ok(Answer::Transaction(TransactionAnswer::Serial(serial))) => grant.serial = Some(serial),
+            Ok(Answer::Transaction(TransactionAnswer::Serial(serial))) => permit.serial = Some(serial),
             Ok(Answer::Transaction(TransactionAnswer::Stamped { serial, stamp })) => {
-                grant.serial = Some(serial);
-                grant.valid_stamp = Some(stamp);
+                permit.serial = Some(serial);
+                permit.valid_stamp = Some(stamp);
             }
             Err(error) if !error.is_transient() || error == Error::DiskFull => {
-                grants.remove(key);
+                permits.remove(key);
                 if cx.calls.get(call).is_some_and(|call| call.state == CallState::Parked) {
                     cx.finish(call, Err(error));
                 }
             }
             // The next tick asks again.
             _ => {
-                grants.remove(key);
+                permits.remove(key);
                 return;
             }
         }
@@ -337,11 +340,11 @@ impl Participation {
     /// Asks the coordinators about the transactions that were already open at the last call. One that has lost its state in an
     /// unsafe recovery would never end them.
     fn ask_about_open_transactions(&mut self, cx: &mut Context<'_>, shard: ShardId) {
-        self.grants.retain(|_, grant| grant.since_ms + GRANT_MS > cx.env.now.mono_ms);
+        self.permits.retain(|_, permit| permit.since_ms + PERMIT_MS > cx.env.now.mono_ms);
         let before = std::mem::take(&mut self.seen);
         let slot = shard.slot().expect("only slots have partitions");
         let mut old: Vec<(TransactionEnd, u64)> = Vec::new();
-        for (partition, state) in cx.replicas.slots[&shard].slot.partitions() {
+        for (partition, state) in cx.replicas.slots()[&shard].slot.partitions() {
             for OpenTransaction { head, since_ms, .. } in state.open_transactions() {
                 self.seen.insert((partition, head.serial));
                 if before.contains(&(partition, head.serial)) {
@@ -372,7 +375,7 @@ impl Participation {
         }
     }
 
-    /// Adds a batch that is about to be appended to its transaction, if it has one. `None` if it needs a grant first.
+    /// Adds a batch that is about to be appended to its transaction, if it has one. `None` if it needs a permit first.
     pub fn enlist(
         &self,
         cx: &Context<'_>,
@@ -411,7 +414,7 @@ fn open_transaction<'c>(
     id: &TransactionalId,
 ) -> Option<&'c OpenTransaction> {
     cx.replicas
-        .slots
+        .slots()
         .get(&shard)?
         .slot
         .partition(partition)?
@@ -427,7 +430,7 @@ pub(crate) fn end_step(
     call: &Call,
     end: &TransactionEnd,
 ) -> Result<LeaderStep, Blocked> {
-    let replica = &cx.replicas.slots[&shard];
+    let replica = &cx.replicas.slots()[&shard];
     let (slot, proposals) = (&replica.slot, &replica.leadership.proposals);
     let (partition, id, commits) = (end.participant.partition, end.id.clone(), end.commits);
     let is_ended = |serial| serial == end.serial || failpoints::is_enabled(Failpoint::EndIgnoresSerial);

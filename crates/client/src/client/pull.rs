@@ -290,8 +290,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a response with a batch of three records at each (partition, base offset), without the last `cut` bytes.
-    fn response(frames: &[(u16, u64)], cut: usize) -> ApiResponse {
+    /// Returns a response with a batch of three records at each (partition, base offset), without the last `length` bytes.
+    fn response(frames: &[(u16, u64)], length: usize) -> ApiResponse {
         let records = ["a", "b", "c"].map(|value| Record { value: value.into(), ..Record::default() });
         let batch = Batch::build(BatchProducer::default(), &records).unwrap();
         let mut cursor = Cursor::new(TopicId(1));
@@ -301,7 +301,7 @@ mod tests {
             body.extend([&frame.header()[..], &batch.bytes()[..]].concat());
             cursor.set(partition, base_offset + 3);
         }
-        body.truncate(body.len() - cut);
+        body.truncate(body.len() - length);
         let mut headers = HeaderMap::new();
         headers.insert(headers::NEXT, HeaderValue::try_from(cursor.to_string()).unwrap());
         headers.insert(headers::HIGH_WATERMARK, HeaderValue::from_static("0=9"));

@@ -14,7 +14,7 @@ impl Shard {
     /// Handles the loss of the connection to `node`.
     ///
     /// If the leader is on that node and was silent for `silent` ticks, its followers drop its lease, so that they
-    /// grant votes immediately. They start elections one after another, in the same order on all nodes.
+    /// vote immediately. They start elections one after another, in the same order on all nodes.
     ///
     /// This is safe even if the leader is still alive: a majority must also suspect it, and the usual rules for logs
     /// apply. Reads do not depend on leases. Any message from the leader ends the suspicion.

@@ -1,8 +1,8 @@
 //! A replica whose log was damaged, went back in time, or was reset. It may have forgotten votes, and entries that it has acknowledged.
 //!
 //! 1. At first it is *silent*: it neither sends nor receives messages.
-//! 2. Its *fence* is a term above all in which it may have taken part, and a *floor*: a term and an index at or above all committed
-//!    entries that it may have had. It now follows leaders. It supports only candidates whose logs reach the floor, including itself.
+//! 2. Its *fence* is a term above all in which it may have taken part, and a *least log*: a term and an index at or above all committed
+//!    entries that it may have had. It now follows leaders. It supports only candidates whose logs reach the least log, including itself.
 //! 3. Once it has applied an entry of a term from the fence on, it has all those entries again.
 
 use hcube_core::failpoints::{self, Failpoint};
@@ -19,7 +19,7 @@ use crate::entry::{CONF, entry_type};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust {
     Silent,
-    Fenced { term: u64, floor: (u64, u64) },
+    Fenced { term: u64, least_log: (u64, u64) },
     Full,
 }
 
@@ -28,8 +28,8 @@ impl Trust {
     pub(super) fn supports(self, last: (u64, u64)) -> bool {
         match self {
             Self::Silent => false,
-            Self::Fenced { floor, .. } => {
-                last >= floor || failpoints::is_enabled(Failpoint::UntrustedReplicaVotes)
+            Self::Fenced { least_log, .. } => {
+                last >= least_log || failpoints::is_enabled(Failpoint::UntrustedReplicaVotes)
             }
             Self::Full => true,
         }
@@ -51,7 +51,7 @@ impl Trust {
 }
 
 impl Shard {
-    pub fn fence(&mut self, known_term: u64, floor: (u64, u64), leader: Option<ReplicaId>) {
+    pub fn fence(&mut self, known_term: u64, least_log: (u64, u64), leader: Option<ReplicaId>) {
         let raft = &mut self.raw.raft;
         let term = match self.trust {
             Trust::Full => return,
@@ -71,7 +71,7 @@ impl Shard {
                 term
             }
         };
-        self.trust = Trust::Fenced { term, floor };
+        self.trust = Trust::Fenced { term, least_log };
     }
 
     /// Forgets a silent leader, as a campaign would. Otherwise its lease would never end.

@@ -30,9 +30,15 @@ impl Shards {
         self.pending_ops.push(Op::HardState { shard, hard_state });
     }
 
-    /// Ends the silence of a replica, or changes its floor. It has taken part in no term above `known_term`.
-    pub fn fence(&mut self, shard: ShardId, known_term: u64, floor: (u64, u64), leader: Option<ReplicaId>) {
-        self.with(shard, |shard| shard.fence(known_term, floor, leader));
+    /// Ends the silence of a replica, or changes its least log. It has taken part in no term above `known_term`.
+    pub fn fence(
+        &mut self,
+        shard: ShardId,
+        known_term: u64,
+        least_log: (u64, u64),
+        leader: Option<ReplicaId>,
+    ) {
+        self.with(shard, |shard| shard.fence(known_term, least_log, leader));
     }
 
     /// Whether an untrusted replica has applied all that it may have forgotten.

@@ -288,9 +288,9 @@ impl TestCluster {
     pub fn deliver(&mut self, at: usize, lose: bool) {
         let Some((from, Outgoing { to, envelope })) = self.network.remove(at) else { return };
         let to = to.0;
-        let cut = self.disconnected.contains(&(from, to)) || self.disconnected.contains(&(to, from));
+        let is_severed = self.disconnected.contains(&(from, to)) || self.disconnected.contains(&(to, from));
         let Some(shards) = self.nodes.get_mut(&to).and_then(|node| node.shards.as_mut()) else { return };
-        if !lose && !cut {
+        if !lose && !is_severed {
             let mut bytes = Vec::new();
             envelope.encode(&mut bytes);
             let envelope = Envelope::decode(&mut Reader::new(bytes.into())).unwrap();

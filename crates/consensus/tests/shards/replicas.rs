@@ -16,8 +16,8 @@ fn an_empty_replica_waits_across_restarts() {
         cluster.ticks(60);
         cluster.shards(2).campaign(SHARD);
         cluster.run_until_idle();
-        let held = cluster.nodes[&2].disk.stored.as_ref().unwrap();
-        assert_eq!((held.base.index, held.hard_state), (0, HardState::default()));
+        let existing = cluster.nodes[&2].disk.stored.as_ref().unwrap();
+        assert_eq!((existing.base.index, existing.hard_state), (0, HardState::default()));
         assert_eq!((cluster.conf(2), cluster.applied(2)), (ConfState::default(), 0));
         assert!(!cluster.shards(2).role(SHARD).unwrap().leads);
         cluster.crash(2, 0, 0);

@@ -124,9 +124,9 @@ fn entries_of_unknown_kinds_are_not_restored() {
     let mut cluster = TestCluster::new(&[1], 5);
     cluster.step(&ConfStep::AddLearner(ReplicaId(2)));
     cluster.crash(1, 0, 0);
-    let held = cluster.nodes[&1].disk.stored.as_ref().unwrap();
-    let tail: Vec<_> = held.entries.iter().map(|(entry, _)| entry.data.clone()).collect();
-    let replayed = Replayed { applied: held.base.index, confs: Vec::new(), tail };
+    let existing = cluster.nodes[&1].disk.stored.as_ref().unwrap();
+    let tail: Vec<_> = existing.entries.iter().map(|(entry, _)| entry.data.clone()).collect();
+    let replayed = Replayed { applied: existing.base.index, confs: Vec::new(), tail };
     let recovered = cluster.nodes[&1].disk.recover().unwrap();
     let conf_at = recovered.entries.iter().position(|entry| entry.kind == 1).unwrap();
     let restore = |recovered, replayed| {

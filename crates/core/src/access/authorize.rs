@@ -206,7 +206,8 @@ impl Access {
     }
 
     /// The admitted namespace that may create a topic of this name: `shop` for `shop.orders`.
-    pub(super) fn own_name<'a>(&self, topic: &'a Name) -> Option<&'a str> {
+    #[doc(hidden)]
+    pub fn own_name<'a>(&self, topic: &'a Name) -> Option<&'a str> {
         let (namespace, _) = topic.as_str().split_once('.')?;
         self.namespaces.contains(namespace).then_some(namespace)
     }

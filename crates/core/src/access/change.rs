@@ -66,11 +66,8 @@ impl Access {
     }
 
     /// Applies an edit, unless it lets the rules grow beyond this size.
-    pub(super) fn edit(
-        &mut self,
-        bytes_max: usize,
-        edit: impl FnOnce(&mut Self),
-    ) -> Result<u64, AccessTooLarge> {
+    #[doc(hidden)]
+    pub fn edit(&mut self, bytes_max: usize, edit: impl FnOnce(&mut Self)) -> Result<u64, AccessTooLarge> {
         let mut after = self.clone();
         edit(&mut after);
         if after == *self {

@@ -13,7 +13,8 @@ use crate::tree::CollectTree as _;
 
 impl Access {
     /// Appends the encoded rules.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn write(&self, out: &mut Vec<u8>) {
         out.u64(self.version);
         write_policy(out, &self.namespaces, &self.grants, &self.quotas);
         out.list(self.tokens.iter(), |out, (name, token)| {
@@ -24,7 +25,8 @@ impl Access {
     }
 
     /// Reads the rules.
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let version = reader.u64("access version")?;
         let (namespaces, grants, quotas) = read_policy(reader)?;
         let tokens =
@@ -51,7 +53,8 @@ impl Access {
 
 impl AccessChange {
     /// Appends the encoded change: its tag, then its fields.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::SetPolicy { namespaces, grants, quotas } => {
                 out.u8(1);
@@ -78,7 +81,8 @@ impl AccessChange {
     }
 
     /// Reads a change.
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+    #[doc(hidden)]
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match reader.u8("access change")? {
             1 => {
                 let (namespaces, grants, quotas) = read_policy(reader)?;
@@ -101,11 +105,13 @@ impl AccessChange {
     }
 }
 
-pub(super) fn write_text(out: &mut Vec<u8>, value: &impl Display) {
+/// Writes a value as its text.
+pub fn write_text(out: &mut Vec<u8>, value: &impl Display) {
     out.text(&value.to_string());
 }
 
-pub(super) fn read_text<T: FromStr>(reader: &mut Reader, what: &'static str) -> Result<T, DecodeError> {
+/// Reads a value from its text.
+pub fn read_text<T: FromStr>(reader: &mut Reader, what: &'static str) -> Result<T, DecodeError> {
     reader.text(what)?.parse().map_err(|_| DecodeError::Invalid(what))
 }
 
@@ -116,7 +122,7 @@ fn read_namespace(reader: &mut Reader) -> Result<String, DecodeError> {
 }
 
 /// Reads the owner of a topic: a namespace, or nothing.
-pub(crate) fn read_owner(reader: &mut Reader) -> Result<String, DecodeError> {
+pub fn read_owner(reader: &mut Reader) -> Result<String, DecodeError> {
     let owner = reader.text("owner")?;
     if !owner.is_empty() {
         check_namespace(&owner).map_err(|_| DecodeError::Invalid("owner"))?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::acl::coded;
 use crate::limits;
 
 /// Limits of a tenant. A missing one has the default.
@@ -128,5 +129,15 @@ impl Quotas {
             }
         }
         Ok(())
+    }
+}
+
+coded! {
+    /// What a quota limits at each peer.
+    ClientQuotaKey {
+        ProducerBytes = 0 "producer_byte_rate",
+        ConsumerBytes = 1 "consumer_byte_rate",
+        RequestTime = 2 "request_percentage",
+        Mutations = 3 "controller_mutation_rate",
     }
 }

@@ -2,10 +2,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Right, TopicPattern};
+use super::{TopicPattern, Verb};
 use crate::tree::CollectTree as _;
+
+/// What a grant or a static token allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Right {
+    /// Publishes messages.
+    Publish,
+    /// Reads messages.
+    Subscribe,
+    /// Creates the topic or changes its retention.
+    Create,
+    /// Deletes the topic.
+    Delete,
+    /// Sees the groups, lag and transactions of all clients, but no messages.
+    Observe,
+}
+
+impl From<Verb> for Right {
+    fn from(verb: Verb) -> Self {
+        Self::ALL[verb as usize]
+    }
+}
+
+impl Right {
+    /// All rights.
+    pub const ALL: [Self; 5] = [Self::Publish, Self::Subscribe, Self::Create, Self::Delete, Self::Observe];
+
+    /// `None` for the right to observe, which is stored beside the verbs.
+    #[must_use]
+    pub fn verb(self) -> Option<Verb> {
+        Verb::ALL.get(self as usize).copied()
+    }
+
+    /// The right as text.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        self.verb().map_or("observe", Verb::as_str)
+    }
+}
 
 /// The topics of each right.
 pub type TopicRights = BTreeMap<Right, BTreeSet<TopicPattern>>;

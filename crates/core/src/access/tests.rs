@@ -1,6 +1,5 @@
 //! Tests of the access rules.
 
-mod accounts;
 mod bytes;
 
 use super::*;

@@ -18,8 +18,11 @@ impl Batch {
         if !self.is_kafka() || first >= count {
             return self.slice(first..count);
         }
-        let records =
-            if failpoints::is_enabled(Failpoint::KafkaBatchCut) { 0..count - first } else { first..count };
+        let records = if failpoints::is_enabled(Failpoint::KafkaBatchTrimmed) {
+            0..count - first
+        } else {
+            first..count
+        };
         let mut out = vec![0; HEADER_BYTES];
         let part =
             kafka::store_part(&mut out, &self.bytes.slice(HEADER_BYTES..), records, self.time_source())?;

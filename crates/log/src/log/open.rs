@@ -1,4 +1,4 @@
-//! Opens a log: scans it, cuts the torn tail, and makes everything that was found durable.
+//! Opens a log: scans it, truncates the torn tail, and makes everything that was found durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,7 +27,7 @@ struct Found {
 impl<D: Disk> Log<D> {
     /// Opens the log on a disk, or creates one on an empty disk.
     ///
-    /// Cuts a torn tail, which was never acknowledged. Damage to durable data is reported in the [`Recovery`] and
+    /// Truncates a torn tail, which was never acknowledged. Damage to durable data is reported in the [`Recovery`] and
     /// left as it is: a renewal removes it. Reads every segment that is not reclaimed yet, one
     /// at a time.
     pub fn open(disk: D, config: Config) -> Result<(Self, Recovery), OpenError> {
@@ -155,7 +155,7 @@ impl<D: Disk> Log<D> {
         }
         let newest = numbers.last().copied().unwrap_or_default();
         match &scanned.end {
-            ScanEnd::Cut(head, ends) => {
+            ScanEnd::Truncated(head, ends) => {
                 self.head = *head;
                 self.zero_torn_tail(ends)?;
                 self.rewrite_unsynced(scanned.state.frontier, numbers[0])?;
@@ -258,7 +258,7 @@ impl<D: Disk> Log<D> {
 }
 
 fn torn_bytes(end: &ScanEnd) -> u64 {
-    let ScanEnd::Cut(head, ends) = end else { return 0 };
+    let ScanEnd::Truncated(head, ends) = end else { return 0 };
     let start = |number| if number == head.segment { head.offset } else { HEADER_BYTES };
     ends.iter().map(|(number, end)| end.saturating_sub(start(*number).into())).sum()
 }

@@ -172,7 +172,7 @@ impl<'a, D: Disk> BatchBuilder<'_, 'a, D> {
         }
         if let Some(old) = &old {
             if old.replica != replica {
-                return Err(WriteError::OtherReplica { shard: id, held: old.replica, found: replica });
+                return Err(WriteError::OtherReplica { shard: id, existing: old.replica, found: replica });
             }
             if base.index < old.content.index {
                 return Err(WriteError::BaseRegressed {

@@ -87,7 +87,7 @@ fn data_in_the_page_cache_is_made_durable_on_open() {
 }
 
 #[test]
-fn torn_tail_is_cut_completely() {
+fn torn_tail_is_truncated_completely() {
     for seed in 0..60 {
         let disk = FaultyDisk::new();
         let (mut log, _) = open(&disk);

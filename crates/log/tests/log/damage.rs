@@ -169,8 +169,8 @@ fn a_damaged_shard_keeps_its_later_entries_until_it_is_trusted_again() {
 fn the_end_mark_shows_that_the_end_is_lost() {
     for injury in [
         FileInjury::Missing,
-        FileInjury::Cut(0),
-        FileInjury::Cut(300),
+        FileInjury::Truncated(0),
+        FileInjury::Truncated(300),
         FileInjury::Zeros(64..4096),
         FileInjury::ReadError(100),
     ] {

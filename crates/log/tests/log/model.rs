@@ -77,7 +77,7 @@ impl State {
             Op::Reset { .. } | Op::DropSalvage(_) | Op::Note(_) => unreachable!("`rewind.rs` tests these"),
             Op::Destroy { shard, replica } => {
                 self.tombstones.insert((*shard, *replica));
-                if self.shards.get(shard).is_some_and(|held| held.replica == *replica) {
+                if self.shards.get(shard).is_some_and(|existing| existing.replica == *replica) {
                     self.shards.remove(shard);
                 }
             }
@@ -160,22 +160,22 @@ pub fn flush(shard: u32, replica: u64, index: u64) -> Op {
 pub fn random_op(state: &State, rng: &mut Rng) -> Vec<Op> {
     let shard = 1 + rng.below(4) as u32;
     let id = ShardId(shard);
-    let Some(held) = state.shards.get(&id) else {
+    let Some(existing) = state.shards.get(&id) else {
         let born = state.tombstones.iter().filter(|(dead, _)| *dead == id).count() as u64;
         return vec![create(shard, 10 + born)];
     };
-    let last = held.entries.last().map_or(held.base.index, |entry| entry.index);
-    let replica = held.replica.0;
+    let last = existing.entries.last().map_or(existing.base.index, |entry| entry.index);
+    let replica = existing.replica.0;
     match rng.below(20) {
-        0 => vec![Op::Destroy { shard: id, replica: held.replica }],
+        0 => vec![Op::Destroy { shard: id, replica: existing.replica }],
         1 => {
             let snapshot = base(last + rng.below(5), &[3; 200], false);
-            vec![Op::Base { shard: id, replica: held.replica, base: snapshot }]
+            vec![Op::Base { shard: id, replica: existing.replica, base: snapshot }]
         }
-        2..=4 => vec![flush(shard, replica, held.base.index + rng.below(last - held.base.index + 1))],
+        2..=4 => vec![flush(shard, replica, existing.base.index + rng.below(last - existing.base.index + 1))],
         5..=8 => vec![vote(shard, rng.below(100), rng.below(3))],
         9 => {
-            let first = held.base.index + 1 + rng.below(last - held.base.index + 1);
+            let first = existing.base.index + 1 + rng.below(last - existing.base.index + 1);
             vec![append(shard, first..=first + rng.below(3), rng.below(600) as usize)]
         }
         _ => {

@@ -13,9 +13,9 @@ const STEPS: u64 = 120;
 /// Flushes all shards that pin old segments.
 fn flush_of_pressure(log: &Log<FaultyDisk>, state: &State) -> Vec<Op> {
     let last = |id: &ShardId| {
-        let held = &state.shards[id];
-        let last = held.entries.last().map_or(held.base.index, |entry| entry.index);
-        flush(id.0, held.replica.0, last)
+        let existing = &state.shards[id];
+        let last = existing.entries.last().map_or(existing.base.index, |entry| entry.index);
+        flush(id.0, existing.replica.0, last)
     };
     log.pressure().iter().map(last).collect()
 }

@@ -140,7 +140,7 @@ fn bit_flips_in_the_header_of_an_unused_recycled_file_are_harmless() {
 }
 
 #[test]
-fn a_torn_batch_in_a_recycled_file_is_cut_completely() {
+fn a_torn_batch_in_a_recycled_file_is_truncated_completely() {
     for seed in 0..60 {
         let (disk, mut log) = recycled_log();
         log.sync().unwrap();

@@ -1,9 +1,9 @@
 //! An operation of the administrator, which may consist of several requests.
 
-use hcube_broker::{Answer, Error};
 use hcube_core::ids::{Incarnation, NodeId, Vertex};
 use hcube_core::meta::change::NewMember;
-use hcube_core::meta::{Change, ChangeError, Changed, Meta};
+use hcube_metadata::{Change, ChangeError, Changed, Meta};
+use hcube_protocol::{Answer, Error};
 
 use crate::counters::AdminCounters;
 use crate::invariants::check;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use hcube_broker::{Answer, Error, RequestId};
+use hcube_protocol::{Answer, Error, RequestId};
 
 use crate::invariants::access::AccessEntry;
 use crate::invariants::violated;

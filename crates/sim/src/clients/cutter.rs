@@ -1,10 +1,10 @@
 //! Cuts the topic of the transactional producers, as a backup does: it pauses commits, notes the ends, and resumes.
 
-use hcube_broker::slot::PartitionEnds;
-use hcube_broker::transaction::PauseTicket;
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::Slot;
 use hcube_core::topic::slot_of;
+use hcube_protocol::slot::PartitionEnds;
+use hcube_protocol::transaction::PauseTicket;
+use hcube_protocol::{Answer, Error, Request};
 
 use super::transactional::LedgerContext;
 use crate::invariants::ledger::HELD_PARTITION;

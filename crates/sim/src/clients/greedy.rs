@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::command::PreviousRegistration;
-use hcube_broker::{Request, RequestId};
 use hcube_core::ids::{ProducerId, TopicId};
 use hcube_core::topic::{Name, Retention};
+use hcube_protocol::command::PreviousRegistration;
+use hcube_protocol::{Request, RequestId};
 
 use crate::invariants::access::GREEDY_NAMESPACE;
 use crate::simulation::Simulation;

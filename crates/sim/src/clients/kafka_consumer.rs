@@ -9,7 +9,7 @@ use hcube_coordinator::consumer::Heartbeat;
 use hcube_coordinator::embedded::{read_assignment, read_subscription, write_assignment, write_partitions};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, GroupResult, MemberRef};
-use hcube_core::meta::{Meta, Topic};
+use hcube_metadata::{Meta, Topic};
 
 use crate::invariants::violated;
 

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::id::GroupId;
@@ -12,8 +10,10 @@ use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, GroupRe
 use hcube_coordinator::topics::GroupCaller;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::{Retention, kafka_groups_topic};
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use super::kafka_consumer::{GroupProtocol, KafkaConsumer};
 use super::{PARTITIONS, send_until_ok};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
 use hcube_broker::holes::{DeliveryLimits, fit_lease};
-use hcube_broker::request::{Consume, LeasedRun, Pull, StartPosition, Take, TopicRef};
-use hcube_broker::{Answer, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ConsumerGroupId, ProducerId};
 use hcube_core::record::{Batch, BatchProducer, ExactRecord, Record};
 use hcube_core::rng::Rng;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{Consume, LeasedRun, Pull, StartPosition, Take, TopicRef};
+use hcube_protocol::{Answer, Request};
 
 use super::publisher::encode;
 use crate::invariants::erased::VALUE_START;

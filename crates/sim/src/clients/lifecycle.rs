@@ -1,14 +1,14 @@
 //! A client that tests the life cycle of a topic: create, publish, a consumer group, more partitions, deleted records,
 //! retention, delete, and create again with the same name. Every definite response must be correct.
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange, PreviousRegistration};
-use hcube_broker::request::{Consume, LeasedRun, StartPosition, Take, TopicInfo, TopicRef};
-use hcube_broker::slot::PublisherRegistration;
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ConsumerGroupId, ProducerId, TopicId};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Name, Retention};
+use hcube_protocol::command::{DeliveryOutcome, GroupChange, PreviousRegistration};
+use hcube_protocol::request::{Consume, LeasedRun, StartPosition, Take, TopicInfo, TopicRef};
+use hcube_protocol::slot::PublisherRegistration;
+use hcube_protocol::{Answer, Error, Request};
 
 use super::publisher;
 use crate::invariants::{check, violated};

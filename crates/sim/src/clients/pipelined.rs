@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use hcube_broker::open_batches::{OpenBatch, OpenBatches};
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Answer, ConnectionId, Error, PartitionId, PublishConnection, Request, RequestId};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Answer, ConnectionId, Error, PartitionId, PublishConnection, Request, RequestId};
 
 use super::{known_level, publisher};
 use crate::invariants::{check, violated};

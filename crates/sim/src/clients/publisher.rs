@@ -1,12 +1,12 @@
 //! Simulated publishers, which retry each batch with the same sequence number until it is acknowledged.
 
 use bytes::Bytes;
-use hcube_broker::request::{Pull, StartPosition, TopicRef};
-use hcube_broker::{PartitionId, Request};
 use hcube_core::ids::{NodeId, ProducerId};
 use hcube_core::record::kafka::{self, KafkaBatch};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::rng::Rng;
+use hcube_protocol::request::{Pull, StartPosition, TopicRef};
+use hcube_protocol::{PartitionId, Request};
 
 /// A publisher of one partition.
 pub(crate) struct SimPublisher {
@@ -133,7 +133,7 @@ pub(crate) fn pull(
 }
 
 /// Values and offsets of the records in the batches, starting at offset `from`.
-pub(crate) fn values(from: u64, batches: &[hcube_broker::request::StoredBatch]) -> Vec<(u64, Bytes)> {
+pub(crate) fn values(from: u64, batches: &[hcube_protocol::request::StoredBatch]) -> Vec<(u64, Bytes)> {
     let mut values = Vec::new();
     for stored in batches {
         let batch = Batch::parse(stored.batch.clone()).expect("a batch that was read is valid");

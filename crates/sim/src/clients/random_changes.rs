@@ -1,12 +1,12 @@
 //! Changes of all that a checkpoint has. Their responses do not matter, because checkpoints are compared with the logs.
 
-use hcube_broker::Request;
-use hcube_broker::request::{Consume, Take, TopicRef};
 use hcube_core::ids::TopicId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::record::{Batch, BatchProducer, NULL_VALUE_HEADER, Record};
 use hcube_core::rng::Rng;
 use hcube_core::topic::{Name, Retention};
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::Request;
+use hcube_protocol::request::{Consume, Take, TopicRef};
 
 use crate::invariants::access::AccessEntry;
 use crate::streams::once_in;

@@ -1,7 +1,7 @@
 //! Subscribers that read a partition from the beginning and must receive every record.
 
-use hcube_broker::request::{StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Error, Request};
+use hcube_protocol::request::{StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Error, Request};
 
 use super::publisher::{pull, values};
 use crate::invariants::check;

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use hcube_broker::held::ChangedOffsets;
-use hcube_broker::request::{TopicRef, TransactionalPublish};
-use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
-use hcube_broker::transaction::{
-    EPOCH_MAX, Participant, ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange,
-    TransactionError, TransactionRef, TransactionalId,
-};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Slot};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::rng::Rng;
 use hcube_core::topic::slot_of;
+use hcube_protocol::held::ChangedOffsets;
+use hcube_protocol::request::{TopicRef, TransactionalPublish};
+use hcube_protocol::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
+use hcube_protocol::transaction::{
+    EPOCH_MAX, Participant, ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange,
+    TransactionError, TransactionRef, TransactionalId,
+};
+use hcube_protocol::{Answer, Error, Request};
 
 use super::publisher::encode;
 use crate::invariants::ledger::{Attempted, HELD_PARTITION, Ledger};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::request::TopicRef;
-use hcube_broker::transaction::Isolation;
-use hcube_broker::{LocalRecords, ProbeMode, RequestId, WatchRequest, WatchedPartition, WatchedTopic};
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::transaction::Isolation;
+use hcube_protocol::{LocalRecords, ProbeMode, RequestId, WatchRequest, WatchedPartition, WatchedTopic};
 
 use crate::invariants::check;
 use crate::simulation::Simulation;

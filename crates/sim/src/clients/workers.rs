@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
-use hcube_broker::request::{Consume, LeasedRun, Take, TopicRef};
-use hcube_broker::slot::PartitionState;
-use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::ids::ConsumerGroupId;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{Consume, LeasedRun, Take, TopicRef};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use crate::invariants::{check, violated};
 use crate::simulation::Simulation;

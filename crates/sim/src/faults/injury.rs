@@ -56,7 +56,7 @@ fn injure_file(sim: &mut Simulation, at: usize) -> Option<()> {
     let injury = match rng.below(8) {
         // A running peer ends when its log is deleted.
         0 if machine.is_off() || !path.ends_with(".wal") => FileInjury::Missing,
-        1 => FileInjury::Cut(byte),
+        1 => FileInjury::Truncated(byte),
         2 => FileInjury::ReadError(byte),
         3 | 4 => FileInjury::Zeros(byte / 512 * 512..byte / 512 * 512 + 512),
         _ => FileInjury::FlippedBit(byte, rng.below(8) as u8),

@@ -4,16 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hcube_broker::{Peer, Request};
+use hcube_broker::Peer;
 use hcube_core::access::{
-    Access, AccessAction, AccessChange, AccountChange, Accounts, Acl, AclOperation, AclPattern,
-    AclPermission, AclResource, AdmittedNamespaces, ClientQuotaChange, ClientQuotaKey, Grantee, NameOwner,
-    Principal, Quota, QuotaChange, Quotas, Resource, Right, RightsChange, ScramCredential, ScramMechanism,
-    StaticToken, TokenSecret, TopicPattern, UserName, Verb, rights_for,
+    Access, AccessChange, Acl, AclOperation, AclPattern, AclPermission, AclResource, AdmittedNamespaces,
+    ClientQuotaKey, Grantee, Principal, Quota, QuotaChange, Quotas, Right, RightsChange, ScramCredential,
+    ScramMechanism, StaticToken, TopicPattern, UserName, Verb, rights_for,
 };
 use hcube_core::feature;
-use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
+use hcube_metadata::Meta;
+use hcube_metadata::access::{
+    AccessAction, AccountChange, Accounts, ClientQuotaChange, NameOwner, Resource, TokenSecret,
+};
+use hcube_protocol::Request;
 
 use super::check;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hcube_broker::PartitionId;
+use hcube_protocol::PartitionId;
 
 use super::offsets::Offsets;
 use super::{Invariants, check};

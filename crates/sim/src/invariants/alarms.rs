@@ -17,7 +17,7 @@ pub(super) fn check(machine: &Machine, status: &Status) {
     let node = status.node;
     check!("each entry fits its state", report.impossible_entries == 0, "node {node} has {report:?}");
     check!(EQUAL, report.differing_replicas == 0, "node {node} has {report:?}");
-    // Damage can cut a log without a trace.
+    // Damage can truncate a log without a trace.
     check!(
         "only an old disk counts as one",
         report.old_disks == 0 || machine.was_restored || machine.was_injured,

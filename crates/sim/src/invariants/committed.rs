@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use hcube_broker::command::batch_of;
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::{Op, RecoveredShard, Recovery};
+use hcube_protocol::command::batch_of;
 
 use super::check;
 use crate::machine::Machine;

@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hcube_archive::Checkpoint;
-use hcube_broker::command::SlotCommand;
-use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::{PartitionState, TransactionRecords};
-use hcube_broker::start::GENESIS_INDEX;
-use hcube_broker::transaction::{TransactionMark, TransactionalId};
-use hcube_broker::{PartitionId, Peer};
+use hcube_broker::Peer;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::MetaCommand;
 use hcube_log::Op;
+use hcube_metadata::MetaCommand;
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::genesis::GENESIS_INDEX;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::{PartitionState, TransactionRecords};
+use hcube_protocol::transaction::{TransactionMark, TransactionalId};
 
 use super::committed::{CONF, CommittedEntries};
 use super::restored::{ProducedRecords, RestoredCluster, add_batch};

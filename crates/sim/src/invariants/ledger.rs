@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_broker::held::ChangedOffsets;
-use hcube_broker::slot::{PartitionEnds, SlotStateMachine};
-use hcube_broker::transaction::{ProducerEpoch, Serial};
 use hcube_core::record::Record;
+use hcube_protocol::held::ChangedOffsets;
+use hcube_protocol::slot::{PartitionEnds, SlotStateMachine};
+use hcube_protocol::transaction::{ProducerEpoch, Serial};
 
 use super::check;
 use super::tables::Records;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{Incarnation, NodeId, Vertex};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 
 use super::check;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use hcube_broker::Peer;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
-use hcube_core::meta::Meta;
 use hcube_log::Op;
+use hcube_metadata::Meta;
 
 use super::check;
 use crate::machine::Machine;

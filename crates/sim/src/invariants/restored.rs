@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hcube_broker::PartitionId;
-use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::{ChunkLocation, SlotStateMachine};
-use hcube_core::archive::RestorePoint;
 use hcube_core::ids::{ProducerId, ShardId};
-use hcube_core::meta::Meta;
 use hcube_core::record::{Batch, Record};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::sorted::SortedFile;
 use hcube_log::{Base, Op};
+use hcube_metadata::Meta;
+use hcube_metadata::archive::RestorePoint;
+use hcube_protocol::PartitionId;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::{ChunkLocation, SlotStateMachine};
 
 use super::{check, tables};
 

@@ -1,7 +1,7 @@
 //! An undamaged disk always starts again, and damage is always detected.
 
-use hcube_core::meta::Meta;
 use hcube_log::Recovery;
+use hcube_metadata::Meta;
 
 use super::check;
 use crate::machine::Machine;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::slot::{GroupProgress, OpenTransaction, TimeCorrection, TransactionalIds};
-use hcube_broker::{PartitionId, Peer, Status};
+use hcube_broker::{Peer, Status};
 use hcube_core::ids::{ConsumerGroupId, ShardId};
+use hcube_protocol::PartitionId;
+use hcube_protocol::slot::{GroupProgress, OpenTransaction, TimeCorrection, TransactionalIds};
 
 use super::check;
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_broker::request::StoredBatch;
-use hcube_broker::slot::CompactionDecision;
 use hcube_core::record::{Batch, Record};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::CompactionDecision;
 
 use super::check;
 

@@ -1,14 +1,14 @@
 //! Checks which data would survive a power failure now.
 
 use bytes::Bytes;
-use hcube_broker::command::batch_of;
-use hcube_broker::slot::{ChunkLocation, SlotStateMachine};
-use hcube_broker::{BatchSource, PartitionId, ReadPlan};
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::identity::DiskIdentity;
 use hcube_log::sorted::SortedFile;
 use hcube_log::{Log, RecoveredShard, Recovery, small_file};
+use hcube_protocol::command::batch_of;
+use hcube_protocol::slot::{ChunkLocation, SlotStateMachine};
+use hcube_protocol::{BatchSource, PartitionId, ReadPlan};
 use hcube_storage::Storage;
 
 use super::Machine;

@@ -5,11 +5,11 @@
 
 use std::io;
 
-use hcube_broker::start::Invitation;
 use hcube_log::Log;
 use hcube_log::disk::Disk;
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
+use hcube_protocol::genesis::Invitation;
 
 use super::Machine;
 

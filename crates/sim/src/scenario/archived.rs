@@ -6,8 +6,8 @@ mod disasters;
 mod producers;
 mod takeover;
 
-use hcube_broker::Request;
-use hcube_broker::archive::ArchiveCommand;
+use hcube_protocol::Request;
+use hcube_protocol::archive::ArchiveCommand;
 
 use self::cluster::{ArchivedCluster, SimLoad};
 use super::single_topic::{FaultPhase, cluster};
@@ -68,7 +68,7 @@ pub fn run_archived(scenario: &Scenario) -> ArchiveRunReport {
     let mut run = ArchivedCluster::found(cluster(scenario, |config| {
         config.retention_ticks = 3;
         config.aborted_max = 2;
-        config.archive_hold_ticks = if scenario.seed.is_multiple_of(3) { 1 } else { 30 };
+        config.archive_guard_ticks = if scenario.seed.is_multiple_of(3) { 1 } else { 30 };
     }));
     run.load = SimLoad::All;
     let first = run.sim.streams.archive.below(TROUBLES);

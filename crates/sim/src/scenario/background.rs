@@ -1,6 +1,6 @@
 //! A run in which background work shares each disk with the log: it neither delays publishes much, nor starves.
 
-use hcube_broker::request::TopicRef;
+use hcube_protocol::request::TopicRef;
 
 use super::Scenario;
 use super::timed_publisher::{TimedPublisher, timed_cluster};

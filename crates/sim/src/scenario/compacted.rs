@@ -1,12 +1,12 @@
 //! The run of a compacted topic. Beside the usual faults, peers are away for longer than tombstones stay.
 
-use hcube_broker::request::{StartPosition, TopicRef};
-use hcube_broker::slot::PartitionState;
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::consumer_group::{GroupOrder, GroupSettings};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
+use hcube_core::setting_names::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
 use hcube_core::topic::slot_of;
+use hcube_protocol::request::{StartPosition, TopicRef};
+use hcube_protocol::slot::PartitionState;
+use hcube_protocol::{Answer, Error, Request};
 
 use super::single_topic::{
     ClientRequests, FaultPhase, SLOTS, cluster, create_topic, round_us, wait_for_reply,

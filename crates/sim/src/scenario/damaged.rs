@@ -1,11 +1,11 @@
 //! A run in which all three replicas of a partition are damaged at once: in different places, and at last in the same one.
 
-use hcube_broker::damage::RepairOrder;
-use hcube_broker::request::{StartPosition, TopicRef};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::{NodeId, ProducerId};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_log::disk::faulty::FileInjury;
+use hcube_protocol::damage::RepairOrder;
+use hcube_protocol::request::{StartPosition, TopicRef};
+use hcube_protocol::{Answer, Error, Request};
 
 use super::single_topic::{SLOTS, create_topic, wait_for_reply};
 use super::{HEALING_US, Scenario, initial_meta, simulation};

@@ -1,7 +1,8 @@
 //! A run with a single fault, in which time is checked too: clients soon get past an ill peer, and overload moves few leaders.
 
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Illness, Peer};
+use hcube_broker::Peer;
+use hcube_protocol::Illness;
+use hcube_protocol::request::TopicRef;
 
 use super::Scenario;
 use super::timed_publisher::{SLOTS, TimedPublisher, timed_cluster};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::request::{TopicInfo, TopicRef};
-use hcube_broker::{Answer, Config, Error, Request, RequestId};
+use hcube_broker::Config;
 use hcube_core::ids::TopicId;
 use hcube_core::topic::Retention;
+use hcube_protocol::request::{TopicInfo, TopicRef};
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use super::absence::{Absence, keep_away};
 use super::{Scenario, known_machines, simulation};

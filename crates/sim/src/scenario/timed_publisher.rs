@@ -1,11 +1,12 @@
 //! The cluster and the publishers of the runs that check delays.
 
 use bytes::Bytes;
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Answer, Config, Request, RequestId};
+use hcube_broker::Config;
 use hcube_core::ids::ProducerId;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::slot_of;
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Answer, Request, RequestId};
 
 use super::single_topic::create_topic;
 use super::{Scenario, initial_meta};

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::request::{Pull, StartPosition, TopicRef};
-use hcube_broker::slot::SlotStateMachine;
-use hcube_broker::transaction::{Isolation, TransactionAnswer, TransactionChange};
-use hcube_broker::{Answer, Error, Request, RequestId};
 use hcube_core::ids::{NodeId, ProducerId, ShardId, Slot};
-use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_core::setting_names::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::topic::slot_of;
+use hcube_protocol::request::{Pull, StartPosition, TopicRef};
+use hcube_protocol::slot::SlotStateMachine;
+use hcube_protocol::transaction::{Isolation, TransactionAnswer, TransactionChange};
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use super::single_topic::{
     ClientRequests, FaultPhase, SLOTS, cluster, create_topic, round_us, wait_for_reply,

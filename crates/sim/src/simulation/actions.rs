@@ -1,8 +1,8 @@
 //! Executes the actions of peers and sends their frames.
 
-use hcube_broker::{Action, Event, Frame};
 use hcube_core::ids::NodeId;
 use hcube_log::Op;
+use hcube_protocol::{Action, Event, Frame};
 
 use super::disk::Job;
 use super::{ScheduledEvent, Simulation};
@@ -123,7 +123,7 @@ impl Simulation {
         let Some(at) = self.machine_at_address(from, to).filter(|at| self.have_met(from, *at)) else {
             return;
         };
-        let held_us = self.network.hold_up(from, at, frame.expected_bytes(), self.time_us);
+        let delayed_us = self.network.queueing_us(from, at, frame.expected_bytes(), self.time_us);
         let deliveries = if may_be_lost {
             self.network.deliveries(from, at)
         } else {
@@ -131,13 +131,13 @@ impl Simulation {
         };
         for delay in deliveries {
             let bytes = frame.encode();
-            self.schedule(at, held_us + delay, ScheduledEvent::Deliver { from, bytes });
+            self.schedule(at, delayed_us + delay, ScheduledEvent::Deliver { from, bytes });
         }
     }
 
     #[cfg(test)]
     fn count_sent_batches(&mut self, from: usize, to: NodeId, frame: &Frame) {
-        use hcube_broker::Answer;
+        use hcube_protocol::Answer;
         let Frame::Response(response) = frame else { return };
         let Ok(Answer::Pulled { batches, .. }) = &response.result else { return };
         for stored in batches {

@@ -1,8 +1,8 @@
 //! Carries the messages between a peer, its archiver and the store.
 
 use hcube_archive::{CHECKPOINTS, StoreOperation, StoreRequest, StoreResult};
-use hcube_broker::Event;
-use hcube_broker::archive::ArchiveInput;
+use hcube_protocol::Event;
+use hcube_protocol::archive::ArchiveInput;
 
 use super::{ArchiveEvent, ScheduledEvent, Simulation, TICK_US};
 use crate::invariants::check;

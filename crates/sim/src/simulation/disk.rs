@@ -1,9 +1,9 @@
 //! The disk of a machine: writes and syncs of the log, and storage jobs.
 
-use hcube_broker::request::StoredBatch;
-use hcube_broker::{Event, Flush, PartitionId, ReadPlan, ReadToken};
 use hcube_log::disk::faulty::{FaultyDisk, SilentFaults};
 use hcube_log::{SortedFileId, WriteError, sorted};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{Event, Flush, PartitionId, ReadPlan, ReadToken};
 use hcube_storage::Storage;
 
 use super::{ScheduledEvent, Simulation};
@@ -21,8 +21,8 @@ pub(crate) enum Job {
     Read(ReadToken, ReadPlan),
     Fetch(hcube_consensus::Fetch),
     Flush(Flush),
-    Repair(hcube_broker::damage::RepairJob),
-    Compact(hcube_broker::compaction::CompactionStep),
+    Repair(hcube_protocol::damage::RepairJob),
+    Compact(hcube_protocol::compaction::CompactionStep),
     Receive(SortedFileId, PartitionId, Vec<StoredBatch>, bool),
 }
 

@@ -1,9 +1,9 @@
 //! Links between machines, which depend on the network and on the metadata of both sides.
 
-use hcube_broker::Event;
-use hcube_broker::start::Invitation;
 use hcube_core::ids::{Incarnation, NodeId};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_protocol::Event;
+use hcube_protocol::genesis::Invitation;
 
 use super::{ScheduledEvent, Simulation};
 use crate::machine::Link;

@@ -1,10 +1,11 @@
 //! Global knowledge that no peer has: the newest metadata, the state of all disks, and what may still be lost.
 
-use hcube_broker::slot::PartitionState;
-use hcube_broker::{PartitionId, Peer};
+use hcube_broker::Peer;
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{NodeId, ReplicaId, ShardId, Vertex};
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_protocol::PartitionId;
+use hcube_protocol::slot::PartitionState;
 
 use super::Simulation;
 use crate::invariants::check;
@@ -39,7 +40,7 @@ impl Simulation {
     /// Whether the disk of a machine is bound to a member.
     pub fn is_member(&self, at: usize) -> bool {
         let machine = &self.machines[at];
-        let bound = |member: &hcube_core::meta::Member| member.incarnation == machine.incarnation;
+        let bound = |member: &hcube_metadata::Member| member.incarnation == machine.incarnation;
         self.newest_meta().members.values().any(bound)
     }
 
@@ -98,7 +99,7 @@ impl Simulation {
 
     /// Whether a disk or replica is lost that has not been replaced in the metadata.
     pub fn has_unreplaced_loss(&self) -> bool {
-        let damaged = |replica: &hcube_core::meta::Replica| !self.is_intact(replica.id);
+        let damaged = |replica: &hcube_metadata::Replica| !self.is_intact(replica.id);
         let listed =
             self.newest_meta().shards().any(|(_, placement)| placement.replicas().any(|r| damaged(&r)));
         listed

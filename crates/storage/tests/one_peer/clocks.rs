@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use hcube_broker::request::StartPosition;
-use hcube_broker::{Answer, Request};
 use hcube_core::topic::Retention;
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::{Answer, Request};
 
 use crate::harness::{START_MS, SinglePeer};
 use crate::{create, publish, pull, topic};

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use hcube_broker::request::{CompactionStatus, StartPosition, TopicInfo, TopicRef};
-use hcube_broker::{Answer, Request};
 use hcube_core::ids::NodeId;
-use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::record::{Batch, BatchProducer, ExactRecord};
+use hcube_core::setting_names::{CLEANUP_POLICY, COMPACTED, LAG_MAX};
 use hcube_core::topic::Retention;
+use hcube_protocol::request::{CompactionStatus, StartPosition, TopicInfo, TopicRef};
+use hcube_protocol::{Answer, Request};
 
 use crate::harness::SinglePeer;
 use crate::{pull, topic};

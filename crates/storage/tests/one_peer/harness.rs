@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
-use hcube_broker::{Action, Answer, Config, Error, Event, Now, Peer, Request, RequestId, start};
+use hcube_broker::{Config, Peer};
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, ShardId, Vertex};
-use hcube_core::meta::{Founder, Meta, genesis};
+use hcube_core::meta::Founder;
 use hcube_log::Log;
 use hcube_log::disk::RealDisk;
 use hcube_log::identity::{DiskIdentity, MemberIdentity};
+use hcube_metadata::{Meta, genesis};
+use hcube_protocol::{Action, Answer, Error, Event, Now, Request, RequestId, genesis};
 use hcube_storage::Storage;
 
 pub struct SinglePeer {
@@ -46,7 +48,7 @@ impl SinglePeer {
         let member = Some(MemberIdentity { cluster: CLUSTER, node: NODE });
         DiskIdentity { incarnation: INCARNATION, member: None }.store(&disk).expect("write to disk");
         let (mut log, _) = Log::open(disk.clone(), log_config()).expect("open an empty log");
-        log.write(&start::genesis_ops(&initial_metadata(), NODE)).expect("write to disk");
+        log.write(&genesis::genesis_ops(&initial_metadata(), NODE)).expect("write to disk");
         log.sync().expect("sync the disk");
         DiskIdentity { incarnation: INCARNATION, member }.store(&disk).expect("write to disk");
         drop((log, disk));

@@ -7,14 +7,15 @@ mod retries;
 
 use std::path::{Path, PathBuf};
 
-use hcube_broker::command::LostEntries;
-use hcube_broker::request::{Pull, StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::ids::{Incarnation, ProducerId, TopicId, Vertex};
-use hcube_core::meta::{Change, NewMember};
-use hcube_core::meta::{LossCause, LostRange};
+use hcube_core::meta::LossCause;
+use hcube_core::meta::change::NewMember;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Retention;
+use hcube_metadata::{Change, LostRange};
+use hcube_protocol::command::LostEntries;
+use hcube_protocol::request::{Pull, StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Answer, Error, Request};
 
 use harness::SinglePeer;
 

@@ -1,9 +1,9 @@
 //! The delay of a failed record continues after a restart.
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
-use hcube_broker::request::{Consume, LeasedRun, Take};
-use hcube_broker::{Answer, Request};
 use hcube_core::consumer_group::GroupSettings;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{Consume, LeasedRun, Take};
+use hcube_protocol::{Answer, Request};
 
 use crate::harness::{START_MS, SinglePeer};
 use crate::{create, publish_all, topic};

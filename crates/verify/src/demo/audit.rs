@@ -1,9 +1,12 @@
-//! Compares acknowledged events with the messages that a reader received.
+//! Compares acknowledged events with the messages that a reader received, with the checks of `hcube verify`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hcube_api::messages::{Message, ParsedMessage};
+
+use crate::verify::check::check;
+use crate::verify::history::{AckedRecord, History, PartitionKey, ReadRecord, RecordId};
 
 /// Partition and offset of an acknowledged event.
 pub type RecordPosition = (u16, u64);
@@ -12,13 +15,13 @@ pub type RecordPosition = (u16, u64);
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditResult {
     /// Acknowledged events that are not at the acknowledged position.
-    pub missing: usize,
+    pub missing: u64,
     /// Messages that were received more than once.
-    pub repeated: usize,
+    pub repeated: u64,
     /// Messages that were never published.
-    pub foreign: usize,
+    pub foreign: u64,
     /// Events with the same key that were received in another order.
-    pub disordered: usize,
+    pub disordered: u64,
 }
 
 impl AuditResult {
@@ -35,34 +38,40 @@ pub fn audit(
     positions: &[Option<RecordPosition>],
     read: &[Message],
 ) -> AuditResult {
-    let mut result = AuditResult::default();
+    let ids = record_ids(events);
     let index: BTreeMap<&Bytes, usize> =
         events.iter().enumerate().map(|(at, event)| (&event.record.value, at)).collect();
-    let mut seen = vec![0usize; events.len()];
-    let mut found: BTreeMap<RecordPosition, usize> = BTreeMap::new();
-    let mut last_of_key: BTreeMap<&Bytes, usize> = BTreeMap::new();
+    let key = |partition| PartitionKey { topic: 0, partition };
+    let mut history = History::default();
     for message in read {
-        let event = index.get(&message.record.value).copied();
-        let Some(at) = event.filter(|at| events[*at].record == message.record) else {
-            result.foreign += 1;
-            continue;
-        };
-        seen[at] += 1;
-        if seen[at] > 1 {
-            result.repeated += 1;
-            continue;
-        }
-        found.insert((message.partition, message.offset), at);
-        if let Some(key) = &events[at].record.key
-            && last_of_key.insert(key, at).is_some_and(|before| before > at)
-        {
-            result.disordered += 1;
-        }
+        let at = index.get(&message.record.value).filter(|at| events[**at].record == message.record);
+        let record = ReadRecord { offset: message.offset, id: at.map(|at| ids[*at]) };
+        history.stored.entry(key(message.partition)).or_default().push(record);
     }
-    let acknowledged =
-        positions.iter().enumerate().filter_map(|(at, position)| position.map(|position| (at, position)));
-    result.missing = acknowledged.filter(|(at, position)| found.get(position) != Some(at)).count();
-    result
+    history.acked.extend(positions.iter().zip(ids).filter_map(|(position, id)| {
+        position.map(|(partition, offset)| AckedRecord { id, key: key(partition), offset: Some(offset) })
+    }));
+    let found = check(&history);
+    AuditResult {
+        missing: found.lost + found.misplaced,
+        repeated: found.duplicated,
+        foreign: found.foreign,
+        disordered: found.reordered,
+    }
+}
+
+/// The events of a key have an order, like the records of a producer. An event without a key has none.
+fn record_ids(events: &[ParsedMessage]) -> Vec<RecordId> {
+    let mut last: BTreeMap<&Bytes, RecordId> = BTreeMap::new();
+    let ids = (0..).zip(events).map(|(producer, event)| {
+        let first = RecordId { producer, number: 0 };
+        event
+            .record
+            .key
+            .as_ref()
+            .map_or(first, |key| *last.entry(key).and_modify(|id| id.number += 1).or_insert(first))
+    });
+    ids.collect()
 }
 
 #[cfg(test)]

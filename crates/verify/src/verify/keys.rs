@@ -8,7 +8,7 @@ use hcube_api::keys::KeyRequest;
 use hcube_api::topics::{CompactionMode, NewTopic, Partitions};
 use hcube_client::{Client, Error, Record};
 use hcube_core::feature;
-use hcube_core::meta::settings::{CLEANUP_POLICY, LAG_MAX, TOMBSTONE_RETENTION};
+use hcube_core::setting_names::{CLEANUP_POLICY, LAG_MAX, TOMBSTONE_RETENTION};
 use hcube_core::topic::Name;
 use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;

@@ -12,10 +12,10 @@ use parking_lot::Mutex as Lock;
 use rustix::process::Signal;
 use tokio::sync::Mutex;
 
-use super::cuts::{Cut, Cuts};
 use super::data_dir;
 use super::proxy::Proxies;
 use super::schedule::{Fault, ScheduledFault, WARM_UP_MS};
+use super::severed::{SeveredLink, SeveredLinks};
 
 /// Timeout for peers to become ready after a fault.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -129,7 +129,7 @@ impl<'o> Nemesis<'o> {
     /// Ends all faults, and waits until every peer is ready and every slot is in place.
     pub async fn recover(&self) -> anyhow::Result<()> {
         if let Some(proxies) = &self.proxies {
-            proxies.cut(Cuts::default());
+            proxies.sever(SeveredLinks::default());
         }
         let all = {
             let mut fleet = self.fleet.lock().await;
@@ -204,16 +204,26 @@ impl<'o> Nemesis<'o> {
             Fault::KillAll => self.kill(&peers, hold_ms / 4).await?,
             Fault::Pause => self.pause(first, hold_ms).await?,
             Fault::Wipe => self.wipe(first, hold_ms).await?,
-            Fault::CutOneWay => self.cut(Cuts::one_way(first, second, Cut::Closed), hold_ms).await,
-            Fault::CutPair => {
-                self.cut(Cuts::between(&alone, &BTreeSet::from([second]), Cut::Closed), hold_ms).await
+            Fault::SeverOneWay => {
+                self.sever(SeveredLinks::one_way(first, second, SeveredLink::Closed), hold_ms).await
             }
-            Fault::Isolate => self.cut(Cuts::between(&alone, &all, Cut::Closed), hold_ms).await,
-            Fault::Stall => self.cut(Cuts::between(&alone, &all, Cut::Stalled), hold_ms).await,
+            Fault::SeverPair => {
+                self.sever(
+                    SeveredLinks::between(&alone, &BTreeSet::from([second]), SeveredLink::Closed),
+                    hold_ms,
+                )
+                .await
+            }
+            Fault::Isolate => {
+                self.sever(SeveredLinks::between(&alone, &all, SeveredLink::Closed), hold_ms).await
+            }
+            Fault::Stall => {
+                self.sever(SeveredLinks::between(&alone, &all, SeveredLink::Stalled), hold_ms).await
+            }
             Fault::Split => {
                 let minority = scheduled.minority(&peers);
                 let rest = all.difference(&minority).copied().collect();
-                self.cut(Cuts::between(&minority, &rest, Cut::Closed), hold_ms).await;
+                self.sever(SeveredLinks::between(&minority, &rest, SeveredLink::Closed), hold_ms).await;
             }
         }
         self.wait_ready(&peers).await?;
@@ -237,8 +247,8 @@ impl<'o> Nemesis<'o> {
             Fault::Kill => format!("kill {a}"),
             Fault::KillAll => "kill all".to_owned(),
             Fault::Pause => format!("pause {a}"),
-            Fault::CutOneWay => format!("cut {a} -> {b}"),
-            Fault::CutPair => format!("cut {a} -- {b}"),
+            Fault::SeverOneWay => format!("cut {a} -> {b}"),
+            Fault::SeverPair => format!("cut {a} -- {b}"),
             Fault::Isolate => format!("isolate {a}"),
             Fault::Stall => format!("stall {a}"),
             Fault::Wipe => format!("wipe {a}"),
@@ -302,11 +312,11 @@ impl<'o> Nemesis<'o> {
         Ok(())
     }
 
-    async fn cut(&self, cuts: Cuts, hold_ms: u64) {
+    async fn sever(&self, severed: SeveredLinks, hold_ms: u64) {
         let Some(proxies) = &self.proxies else { return };
-        proxies.cut(cuts);
+        proxies.sever(severed);
         hold(hold_ms).await;
-        proxies.cut(Cuts::default());
+        proxies.sever(SeveredLinks::default());
     }
 
     /// Waits until these peers are ready. Peers with empty disks become members again.
@@ -356,7 +366,7 @@ impl<'o> Nemesis<'o> {
         let peers = fleet.cube().peers();
         let description = if size > peers {
             fleet.grow(size - peers).await?;
-            format!("add {}", hcube_core::cube::Cube::new(size)?.label(Vertex(size - 1)))
+            format!("add {}", hcube_metadata::cube::Cube::new(size)?.label(Vertex(size - 1)))
         } else {
             fleet.shrink(peers - size)?;
             format!("remove {}", fleet.label(Vertex(peers - 1)))

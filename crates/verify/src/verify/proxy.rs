@@ -1,4 +1,4 @@
-//! Proxies between the peers that apply network cuts. Each peer has a proxy at its announced address. The proxy
+//! Proxies between the peers that sever their links. Each peer has a proxy at its announced address. The proxy
 //! identifies the connecting peer by its source address.
 
 use std::net::SocketAddr;
@@ -13,14 +13,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::cuts::Cuts;
+use super::severed::SeveredLinks;
 
 /// Buffer size per direction of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// The proxies of all peers. Dropping it stops them.
 pub struct Proxies {
-    cuts: watch::Sender<Cuts>,
+    severed: watch::Sender<SeveredLinks>,
     unidentified: Arc<AtomicU64>,
     _tasks: JoinSet<()>,
 }
@@ -39,19 +39,19 @@ impl Proxies {
 
     /// Starts a proxy for each peer, with its listener and the address behind it.
     fn over(fronts: impl IntoIterator<Item = (Vertex, TcpListener, SocketAddr)>) -> Self {
-        let cuts = watch::Sender::new(Cuts::default());
+        let severed = watch::Sender::new(SeveredLinks::default());
         let unidentified = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
         for (vertex, listener, behind) in fronts {
-            let (cuts, unidentified) = (cuts.subscribe(), Arc::clone(&unidentified));
-            tasks.spawn(PeerProxy { vertex, behind, cuts, unidentified }.run(listener));
+            let (severed, unidentified) = (severed.subscribe(), Arc::clone(&unidentified));
+            tasks.spawn(PeerProxy { vertex, behind, severed, unidentified }.run(listener));
         }
-        Self { cuts, unidentified, _tasks: tasks }
+        Self { severed, unidentified, _tasks: tasks }
     }
 
-    /// Replaces all current cuts.
-    pub fn cut(&self, cuts: Cuts) {
-        self.cuts.send_replace(cuts);
+    /// Replaces all current severed links.
+    pub fn sever(&self, severed: SeveredLinks) {
+        self.severed.send_replace(severed);
     }
 
     /// Number of rejected connections from unknown source addresses.
@@ -64,7 +64,7 @@ impl Proxies {
 struct PeerProxy {
     vertex: Vertex,
     behind: SocketAddr,
-    cuts: watch::Receiver<Cuts>,
+    severed: watch::Receiver<SeveredLinks>,
     unidentified: Arc<AtomicU64>,
 }
 
@@ -82,20 +82,20 @@ impl PeerProxy {
                 self.unidentified.fetch_add(1, Ordering::Relaxed);
                 continue;
             };
-            connections.spawn(relay(stream, self.behind, dialer, self.vertex, self.cuts.clone()));
+            connections.spawn(relay(stream, self.behind, dialer, self.vertex, self.severed.clone()));
         }
     }
 }
 
-/// Forwards a connection until a peer closes it or it is cut.
+/// Forwards a connection until a peer closes it or it is severed.
 async fn relay(
     near: TcpStream,
     behind: SocketAddr,
     dialer: Vertex,
     listener: Vertex,
-    mut cuts: watch::Receiver<Cuts>,
+    mut severed: watch::Receiver<SeveredLinks>,
 ) {
-    let seen = cuts.clone();
+    let seen = severed.clone();
     let relayed = async {
         let far = TcpStream::connect(behind).await?;
         near.set_nodelay(true)?;
@@ -107,9 +107,9 @@ async fn relay(
         }
     };
     tokio::select! {
-        // Checked first, so that the peer never sees a connection that is cut from the start.
+        // Checked first, so that the peer never sees a connection that is severed from the start.
         biased;
-        _closed = cuts.wait_for(|cuts| !cuts.allows(dialer, listener)) => {}
+        _closed = severed.wait_for(|severed| !severed.allows(dialer, listener)) => {}
         // Errors are visible to both peers.
         _ended = relayed => {}
     }
@@ -119,7 +119,7 @@ async fn relay(
 async fn copy(
     mut source: impl AsyncRead + Unpin,
     mut sink: impl AsyncWrite + Unpin,
-    mut cuts: watch::Receiver<Cuts>,
+    mut severed: watch::Receiver<SeveredLinks>,
     from: Vertex,
     to: Vertex,
 ) -> std::io::Result<()> {
@@ -127,7 +127,7 @@ async fn copy(
     loop {
         let bytes = source.read(&mut buffer).await?;
         // Data that was read before the cut is held back as well.
-        if cuts.wait_for(|cuts| cuts.passes(from, to)).await.is_err() || bytes == 0 {
+        if severed.wait_for(|severed| severed.passes(from, to)).await.is_err() || bytes == 0 {
             return Ok(());
         }
         sink.write_all(&buffer[..bytes]).await?;
@@ -143,7 +143,7 @@ mod tests {
     use tokio::net::TcpSocket;
     use tokio::time::timeout;
 
-    use super::super::cuts::Cut;
+    use super::super::severed::SeveredLink;
     use super::*;
 
     const A: Vertex = Vertex(0);
@@ -181,12 +181,12 @@ mod tests {
         let (mut far, _) = behind.accept().await.unwrap();
         near.write_u8(1).await.unwrap();
         assert_eq!(receive(&mut far, SOON).await, Some(1));
-        proxies.cut(Cuts::one_way(A, B, Cut::Stalled));
+        proxies.sever(SeveredLinks::one_way(A, B, SeveredLink::Stalled));
         near.write_u8(2).await.unwrap();
         assert_eq!(receive(&mut far, A_WHILE).await, None);
         far.write_u8(3).await.unwrap();
         assert_eq!(receive(&mut near, SOON).await, Some(3), "the other direction is open");
-        proxies.cut(Cuts::default());
+        proxies.sever(SeveredLinks::default());
         assert_eq!(receive(&mut far, SOON).await, Some(2));
         assert_eq!(proxies.unidentified(), 0);
     }
@@ -196,11 +196,11 @@ mod tests {
         let (proxies, front, behind) = front().await;
         let mut near = dial(front).await;
         let (_far, _) = behind.accept().await.unwrap();
-        proxies.cut(Cuts::one_way(A, B, Cut::Closed));
+        proxies.sever(SeveredLinks::one_way(A, B, SeveredLink::Closed));
         assert_eq!(timeout(SOON, near.read(&mut [0])).await.unwrap().unwrap_or(0), 0);
         let mut refused = dial(front).await;
         assert_eq!(timeout(SOON, refused.read(&mut [0])).await.unwrap().unwrap_or(0), 0);
-        proxies.cut(Cuts::default());
+        proxies.sever(SeveredLinks::default());
         let mut again = dial(front).await;
         let (mut far, _) = timeout(SOON, behind.accept()).await.unwrap().unwrap();
         again.write_u8(4).await.unwrap();

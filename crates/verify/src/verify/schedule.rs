@@ -33,9 +33,9 @@ pub enum Fault {
     /// Suspend one peer and resume it.
     Pause,
     /// Cut one direction between two peers.
-    CutOneWay,
+    SeverOneWay,
     /// Cut both directions between two peers.
-    CutPair,
+    SeverPair,
     /// Cut one peer from all others.
     Isolate,
     /// Cut a minority from the rest.
@@ -117,7 +117,10 @@ fn enabled_faults(kinds: FaultKinds) -> Vec<Fault> {
     [
         only_if(kill, &[Fault::Kill, Fault::Kill, Fault::KillAll]),
         only_if(pause, &[Fault::Pause]),
-        only_if(partition, &[Fault::CutOneWay, Fault::CutPair, Fault::Isolate, Fault::Split, Fault::Stall]),
+        only_if(
+            partition,
+            &[Fault::SeverOneWay, Fault::SeverPair, Fault::Isolate, Fault::Split, Fault::Stall],
+        ),
         only_if(wipe, &[Fault::Wipe]),
     ]
     .concat()

@@ -9,15 +9,16 @@ use hcube_api::accounts::{
 };
 use hcube_api::acls::{AclBinding, AclList};
 use hcube_api::admin::is_invitation;
-use hcube_api::quotas::{ALL_USERS, QuotaPatch, QuotasPatch, UserQuotas};
+use hcube_api::quotas::{QuotaPatch, QuotasPatch, UserQuotas};
 use hcube_api::{Code, Problem, json};
 use hcube_core::access::{
-    AccessChange, AccountChange, ClientQuotaChange, Identity, Principal, Right, RightsChange,
-    ScramCredential, ScramMechanism, TokenSecret, UserName, rights_for,
+    ALL_USERS, AccessChange, Identity, Principal, Right, RightsChange, ScramCredential, ScramMechanism,
+    UserName, rights_for,
 };
 use hcube_core::feature;
-use hcube_core::meta::Meta;
 use hcube_core::topic::Name;
+use hcube_metadata::Meta;
+use hcube_metadata::access::{AccountChange, ClientQuotaChange, TokenSecret};
 use hcube_tls::scram;
 use http::StatusCode;
 use serde_json::Number;

@@ -4,16 +4,16 @@ use hcube_api::admin::ClusterRef;
 use hcube_api::archive::{PutArchive, RequestedCheckpoint};
 use hcube_api::{Problem, json};
 use hcube_archive::jobs;
-use hcube_broker::archive::ArchiveCommand;
-use hcube_core::archive::{ArchiveSettings, ArchiveState};
 use hcube_core::feature;
+use hcube_metadata::archive::{ArchiveSettings, ArchiveState};
 use hcube_objects::{ObjectStores, failure_of, location_of, run_job, settings_of};
+use hcube_protocol::archive::ArchiveCommand;
 use http::StatusCode;
 
 use super::members::AdminService;
-use crate::config::Config;
 use crate::http::body::Response;
 use crate::http::response;
+use crate::peer::config::Config;
 use crate::service::archive::overview;
 use crate::service::error::RequestKind;
 

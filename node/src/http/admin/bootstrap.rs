@@ -4,7 +4,7 @@ use hcube_api::admin::{Bootstrap, Bootstrapped, PeerIdentity};
 use hcube_api::archive::{RestoreReport, RestoreStage, StartRestore};
 use hcube_api::{Code, Problem, json};
 use hcube_core::ids::NodeId;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 use http::StatusCode;
 
 use crate::http::body::Response;

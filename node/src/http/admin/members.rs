@@ -5,10 +5,10 @@ use hcube_api::admin::{
 };
 use hcube_api::load::SetBalancing;
 use hcube_api::{Code, Problem, json};
-use hcube_broker::request::ChangeMember;
 use hcube_core::ids::{ClusterId, NodeId};
-use hcube_core::meta::{Change, Changed, Member};
 use hcube_core::topic::Name;
+use hcube_metadata::{Change, Changed, Member};
+use hcube_protocol::request::ChangeMember;
 use http::StatusCode;
 
 use crate::http::body::Response;

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt as _;
 use hcube_api::admin::{Recovered, UnsafeRecover};
 use hcube_api::{Code, Problem, json};
-use hcube_broker::request::SlotStatus;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::rebalancer::lacks_majority;
-use hcube_core::meta::{Change, Meta, Placement};
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::rebalancer::lacks_majority;
+use hcube_metadata::{Change, Meta, Placement};
+use hcube_protocol::request::SlotStatus;
 use http::StatusCode;
 
 use super::members::AdminService;
@@ -141,9 +141,9 @@ fn recovery_of(
     let (mut copies, mut silent) = (Vec::new(), Vec::new());
     for node in survivors(meta, placement) {
         match statuses.get(&node).and_then(Option::as_ref) {
-            Some(held) => {
+            Some(hosted) => {
                 let copy =
-                    held.iter().find(|status| Some(status.slot) == shard.slot() && status.in_configuration);
+                    hosted.iter().find(|status| Some(status.slot) == shard.slot() && status.in_configuration);
                 copies.extend(copy.map(|copy| (node, copy)));
             }
             None => silent.push(node),

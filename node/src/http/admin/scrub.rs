@@ -4,16 +4,15 @@ use hcube_api::admin::{
     LostMessages, LostOffsetRange, PeerScrub, ScrubStatus, SkipLost, SlotLoss, StartScrub,
 };
 use hcube_api::{Problem, json};
-use hcube_broker::command::LostEntries;
-use hcube_broker::damage::{DamageReport, LostRecords, RepairOrder};
-use hcube_broker::request::ask;
 use hcube_core::feature;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::settings::COMPACTED;
-use hcube_core::meta::{
-    LossCause, LossChange, LossRecord, LostRange, Meta, StoredSettings, Topic, TypedSettings,
-};
+use hcube_core::meta::LossCause;
+use hcube_core::setting_names::COMPACTED;
 use hcube_core::topic::{Name, slot_of};
+use hcube_metadata::{LossChange, LossRecord, LostRange, Meta, StoredSettings, Topic, TypedSettings};
+use hcube_protocol::command::LostEntries;
+use hcube_protocol::damage::{DamageReport, LostRecords, RepairOrder};
+use hcube_protocol::request::ask;
 use http::StatusCode;
 
 use super::members::AdminService;

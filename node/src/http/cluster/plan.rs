@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_api::cluster::{Plan, PlanQuery, PlannedMove};
 use hcube_api::label::Label;
 use hcube_api::{Code, Problem};
-use hcube_core::cube::Cube;
 use hcube_core::ids::{NodeId, Slot, Vertex};
-use hcube_core::meta::rebalancer::{PlacementPreview, moved_slots};
-use hcube_core::placement::Move;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::cube::Cube;
+use hcube_metadata::placement::Move;
+use hcube_metadata::rebalancer::{PlacementPreview, moved_slots};
 use http::StatusCode;
 
 use crate::http::body::Response;
@@ -59,8 +59,8 @@ async fn slot_bytes(broker: &BrokerClient, view: &ClusterView, slots: &[Slot]) -
     let nodes = placements.flat_map(|placement| placement.voting_nodes());
     let nodes: BTreeSet<NodeId> = nodes.filter(|node| view.meta.members.contains_key(node)).collect_tree();
     let mut bytes = BTreeMap::<Slot, u64>::new();
-    for held in broker.slot_statuses(nodes).await.into_values().flatten() {
-        for status in held {
+    for hosted in broker.slot_statuses(nodes).await.into_values().flatten() {
+        for status in hosted {
             // A replica that lags behind is smaller, so the largest size counts.
             let largest = bytes.entry(status.slot).or_default();
             *largest = status.bytes.max(*largest);

@@ -79,8 +79,8 @@ fn incomplete_bodies_and_additional_data_are_refused() {
     for encoding in ALL {
         let body = encode(encoding, b"some text, some text, some text");
         for length in 1..body.len() {
-            let cut = decoded(body[..length].to_vec(), &[encoding], 1000);
-            assert!(matches!(cut, Err(Fault::Damaged(_))), "{encoding:?} {length}");
+            let truncated = decoded(body[..length].to_vec(), &[encoding], 1000);
+            assert!(matches!(truncated, Err(Fault::Damaged(_))), "{encoding:?} {length}");
         }
         let more = decoded([&body[..], b"x"].concat(), &[encoding], 1000);
         assert!(matches!(more, Err(Fault::Damaged(_))), "{encoding:?}");

@@ -9,7 +9,7 @@ use hcube_api::media::PullFormat;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{Message, PullQuery, PullResponse, Start};
 use hcube_api::{Problem, json};
-use hcube_core::meta::Topic;
+use hcube_metadata::Topic;
 use http::{HeaderName, StatusCode};
 
 use super::merge::{MergeItem, merge};

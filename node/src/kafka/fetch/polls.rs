@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::Isolation;
-use hcube_broker::{LocalRecords, ReadBounds};
 use hcube_core::ids::TopicId;
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::transaction::Isolation;
+use hcube_protocol::{LocalRecords, ReadBounds};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use crate::kafka::error::read_code;

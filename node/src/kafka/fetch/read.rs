@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hcube_broker::{LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic};
+use hcube_protocol::{LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::polls::{PollState, RemotePolls};

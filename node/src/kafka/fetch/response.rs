@@ -77,7 +77,7 @@ pub(super) fn encode(
         out.no_tags();
     }
     out.no_tags();
-    out.cut();
+    out.end_part();
     let bytes: usize = out.parts.iter().map(Bytes::len).sum();
     length.copy_from_slice(&u32::try_from(bytes).unwrap_or(u32::MAX).to_be_bytes());
     out.parts.insert(0, length.freeze());
@@ -117,7 +117,7 @@ impl PartsWriter {
             if batch.rest.len() < SHARED_BYTES_MIN {
                 self.buffer.extend_from_slice(&batch.rest);
             } else {
-                self.cut();
+                self.end_part();
                 self.parts.push(batch.rest.clone());
             }
         }
@@ -142,7 +142,7 @@ impl PartsWriter {
     }
 
     /// Makes a part of the buffer.
-    fn cut(&mut self) {
+    fn end_part(&mut self) {
         if !self.buffer.is_empty() {
             self.parts.push(self.buffer.split().freeze());
         }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hcube_broker::ReadBounds;
+use hcube_protocol::ReadBounds;
 use kacrab_protocol::generated::ErrorCode;
 use kacrab_protocol::generated::fetch_request::FetchRequestData;
 use kacrab_protocol::{KafkaString, KafkaUuid};

@@ -3,15 +3,15 @@
 use hcube_coordinator::assignor::{PartitionSet, by_topic};
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
-use hcube_core::access::AccessAction;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_metadata::access::AccessAction;
 use kacrab_protocol::KafkaString;
-use kacrab_protocol::generated::consumer_group_describe_response as consumer;
 use kacrab_protocol::generated::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kacrab_protocol::generated::{
     ConsumerGroupDescribeRequestData, ConsumerGroupDescribeResponseData, DeletableGroupResult,
     DeleteGroupsRequestData, DeleteGroupsResponseData, DescribeGroupsRequestData, DescribeGroupsResponseData,
     ErrorCode, ListGroupsRequestData, ListGroupsResponseData, ListedGroup,
+    consumer_group_describe_response as consumer,
 };
 
 use super::{call, code, outcome};

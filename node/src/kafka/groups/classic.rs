@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hcube_coordinator::classic::{ClassicMember, OpaqueBytes, SESSION_MAX, SESSION_MIN};
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
-use hcube_core::access::AccessAction;
+use hcube_metadata::access::AccessAction;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::{
     ErrorCode, HeartbeatRequestData, HeartbeatResponseData, JoinGroupRequestData, JoinGroupResponseData,

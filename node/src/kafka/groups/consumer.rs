@@ -6,8 +6,8 @@ use hcube_coordinator::assignor::{Assignor, by_topic};
 use hcube_coordinator::consumer::{ConsumerInfo, Heartbeat, HeartbeatResult, JOINING};
 use hcube_coordinator::request::{GroupRequest, GroupResponse};
 use hcube_coordinator::topics::compile;
-use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
+use hcube_metadata::access::AccessAction;
 use kacrab_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kacrab_protocol::generated::{
     ConsumerGroupHeartbeatRequestData, ConsumerGroupHeartbeatResponseData, ErrorCode,

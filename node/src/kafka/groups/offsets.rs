@@ -7,10 +7,10 @@ use hcube_api::{Code, Problem};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
-use hcube_core::access::AccessAction;
 use hcube_core::feature;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::Topic;
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
 use kacrab_protocol::generated::{
     ErrorCode, OffsetCommitRequestData, OffsetCommitResponseData, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, OffsetDeleteRequestData, OffsetDeleteResponseData,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use hcube_broker::stamps::RequestLane;
-use hcube_broker::transaction::StampedRequest;
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::error::GroupError;
 use hcube_coordinator::request::GroupRequest;
-use hcube_core::access::AccessAction;
 use hcube_core::ids::TopicId;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::stamps::RequestLane;
+use hcube_protocol::transaction::StampedRequest;
 use kacrab_protocol::KafkaUuid;
 use kacrab_protocol::generated::{
     ErrorCode, TxnOffsetCommitRequestData, TxnOffsetCommitResponseData, TxnOffsetCommitResponsePartition,

@@ -2,12 +2,11 @@
 
 use std::time::SystemTime;
 
-use hcube_broker::slot::{ProducerView, TransactionalIdState};
-use hcube_core::access::AccessAction;
-
 use hcube_coordinator::topics::compile;
 use hcube_core::ids::Slot;
-use hcube_core::meta::Topic;
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::slot::{ProducerView, TransactionalIdState};
 use kacrab_protocol::KafkaUuid;
 use kacrab_protocol::generated::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use hcube_api::Problem;
-use hcube_broker::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
-use hcube_broker::transaction::{
+use hcube_core::feature;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
+use hcube_protocol::transaction::{
     ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
 };
-use hcube_core::access::AccessAction;
-use hcube_core::feature;
 use kacrab_protocol::KafkaString;
 use kacrab_protocol::generated::ErrorCode;
 use parking_lot::Mutex;

@@ -3,9 +3,10 @@
 use hcube_api::access::{AccessDecision, AccessRules};
 use hcube_api::accounts::{AccessDetails, AccessStatus, RightQuery, UserAcl, UserList};
 use hcube_api::{Code, Problem};
-use hcube_core::access::{AccessAction, AccountChange, AclPattern, Principal, Resource};
+use hcube_core::access::{AclPattern, Principal};
 use hcube_core::limits;
 use hcube_core::topic::Name;
+use hcube_metadata::access::{AccessAction, AccountChange, Resource};
 
 use super::caller::Caller;
 use super::token_use::secrets;

@@ -10,17 +10,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hcube_api::access::Sha256Hex;
 use hcube_api::{Code, Problem};
 use hcube_core::access::{
-    Access, AccessAction, AccessRefusal, ClientQuotaKey, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity,
-    Principal, Quota, Resource, TargetTopic, UserName, check_namespace, scope_of_owner,
+    Access, ClientQuotaKey, Denied, ISSUER_HASH_DIGITS, ISSUER_SCOPE, Identity, Principal, Quota,
+    TargetTopic, UserName, check_namespace, scope_of_owner,
 };
 use hcube_core::ids::ProducerId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::Name;
+use hcube_metadata::access::{AccessAction, AccessRefusal, Resource};
+use hcube_metadata::{Meta, Topic};
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
 
 use crate::Handle;
-use crate::auth::{Authenticated, TokenId};
+use crate::service::auth::{Authenticated, TokenId};
 
 /// The reason of a refusal for the topic of the groups.
 pub(crate) const RESERVED_TOPIC: &str = "reserved-topic";
@@ -42,7 +43,7 @@ pub(crate) struct Caller {
     pub(super) scope: String,
     expires_at: Option<SystemTime>,
     token_id: Option<TokenId>,
-    /// [`ScramUser::since`](hcube_core::access::ScramUser::since), after a login with a password.
+    /// [`ScramUser::since`](hcube_metadata::access::ScramUser::since), after a login with a password.
     user_since: Option<u64>,
     /// Clients of one tenant share limits: those of a namespace or of another issuer, with the same static token or user.
     tenant: Option<Arc<str>>,

@@ -6,16 +6,16 @@ use std::time::SystemTime;
 
 use hcube_api::{Code, Problem};
 use hcube_core::feature;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use super::caller::{Caller, since_1970_ms};
 use super::failed_logins::FailedLogins;
 use crate::Node;
-use crate::auth::{self, AuthError, Authenticator, TokenId};
-use crate::config::Secret;
+use crate::peer::config::Secret;
 use crate::service::AccessConfig;
+use crate::service::auth::{self, AuthError, Authenticator, TokenId};
 use crate::service::error::{not_ready, overloaded};
 
 /// Requests that wait for new signing keys at most.

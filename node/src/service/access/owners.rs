@@ -1,17 +1,17 @@
 //! Translates between a client's names and the stored names of groups, transactional IDs and publishers, and checks its rights on them.
 
 use hcube_api::{Code, Problem};
-use hcube_broker::transaction::TransactionalId;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::GroupView;
 use hcube_coordinator::topics::GroupCaller;
 use hcube_core::access::{
-    Access, AccessAction, Identity, NameOwner, Principal, Resource, ScopedNames, check_namespace, join_scope,
-    split_scope,
+    Access, Identity, Principal, ScopedNames, check_namespace, join_scope, split_scope,
 };
 use hcube_core::ids::TopicId;
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::{KAFKA_GROUPS, Name, kafka_groups_topic};
+use hcube_metadata::access::{AccessAction, NameOwner, Resource};
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::transaction::TransactionalId;
 
 use super::caller::{Caller, as_resource};
 

@@ -5,14 +5,14 @@ use std::time::{Duration, SystemTime};
 
 use hcube_api::accounts::SecretStatus;
 use hcube_api::admin::is_invitation;
-use hcube_core::access::AccountChange;
 use hcube_core::feature;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
+use hcube_metadata::access::AccountChange;
 use tokio::time::{interval, sleep};
 
 use super::caller::{Caller, since_1970_ms};
-use crate::auth::TokenId;
 use crate::service::Service;
+use crate::service::auth::TokenId;
 use crate::service::broker::BrokerClient;
 use crate::service::cluster::phase::closed;
 

@@ -1,8 +1,9 @@
 //! Kafka's four quotas of users, as both protocols change and describe them. Pure.
 
 use hcube_api::Problem;
-use hcube_api::quotas::{ALL_USERS, UserQuotas};
-use hcube_core::access::{ClientQuotaChange, ClientQuotaKey, ClientQuotas, UserName};
+use hcube_api::quotas::UserQuotas;
+use hcube_core::access::{ALL_USERS, ClientQuotaKey, UserName};
+use hcube_metadata::access::{ClientQuotaChange, ClientQuotas};
 use serde_json::Number;
 
 /// The changes for one user, or for the default of users. A value of `None` removes a quota.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hcube_api::label::Label;
 use hcube_broker::Status;
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-use hcube_core::meta::{Meta, Placement};
+use hcube_metadata::{Meta, Placement};
 
 /// The hypercube at one moment, as this peer or all members together see it.
 #[derive(Debug, Clone)]

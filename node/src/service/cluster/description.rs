@@ -3,8 +3,8 @@
 use hcube_api::Problem;
 use hcube_api::cluster::{Cluster, DataLoss, Group, MemberSummary, SlotPlacement, SlotState};
 use hcube_core::ids::ShardId;
-use hcube_core::meta::Placement;
-use hcube_core::meta::rebalancer::lacks_majority;
+use hcube_metadata::Placement;
+use hcube_metadata::rebalancer::lacks_majority;
 
 use super::cluster_view::ClusterView;
 use super::member_status::MemberStates;
@@ -13,7 +13,7 @@ use super::plan_cache::PlanCache;
 pub(crate) async fn describe(plans: &PlanCache, view: &ClusterView) -> Result<Cluster, Problem> {
     let plan = plans.plan(&view.meta).await?;
     let (meta, cube, states) = (&view.meta, view.meta.cube(), MemberStates::new(view));
-    let member = |member: &hcube_core::meta::Member| MemberSummary {
+    let member = |member: &hcube_metadata::Member| MemberSummary {
         label: view.label(member.vertex),
         vertex: member.vertex,
         node_id: member.node,
@@ -67,7 +67,7 @@ fn slot(
 }
 
 /// Converts a data loss for a response.
-pub(crate) fn loss_body(loss: &hcube_core::meta::Loss) -> DataLoss {
-    let hcube_core::meta::Loss { shard, epoch, survivor } = *loss;
+pub(crate) fn loss_body(loss: &hcube_metadata::Loss) -> DataLoss {
+    let hcube_metadata::Loss { shard, epoch, survivor } = *loss;
     DataLoss { slot: shard.slot(), epoch, survivor }
 }

@@ -2,14 +2,14 @@
 
 use hcube_api::Problem;
 use hcube_api::health::ClusterHealth;
-use hcube_broker::damage::{DamageReport, LostRecords};
-use hcube_broker::request::NodeReport;
-use hcube_broker::{Illness, LinkQuality};
-use hcube_core::access::AccessAction;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::{LossRecord, Meta};
 use hcube_core::topic::Name;
 use hcube_health::{DataFacts, DiskFacts, LinkFact, LossFacts, LostOffsets, PeerFacts};
+use hcube_metadata::access::AccessAction;
+use hcube_metadata::{LossRecord, Meta};
+use hcube_protocol::damage::{DamageReport, LostRecords};
+use hcube_protocol::request::NodeReport;
+use hcube_protocol::{Illness, LinkQuality};
 
 use super::cluster_view::ClusterView;
 use super::description::describe;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_api::admin::{LostMember, MemberStatus};
 use hcube_api::cluster::MemberState;
 use hcube_core::ids::NodeId;
-use hcube_core::meta::{Member, Placement};
-use hcube_core::placement::NodeStatus;
+use hcube_metadata::placement::NodeStatus;
+use hcube_metadata::{Member, Placement};
 
 use super::cluster_view::ClusterView;
 use super::plan_cache::CachedPlan;
@@ -90,7 +90,7 @@ impl<'v> MemberStates<'v> {
             replicas,
             leads,
             arriving,
-            held: self.view.meta.replicas_held(member.node),
+            held: self.view.meta.replicas_hosted(member.node),
             drain_blocker: if is_draining { self.drain_blocker(member.node, plan) } else { None },
         }
     }
@@ -141,9 +141,10 @@ pub(crate) mod tests {
 
     use hcube_broker::Status;
     use hcube_core::ids::{ClusterId, Incarnation, ShardId, Vertex};
+    use hcube_core::meta::Founder;
     use hcube_core::meta::change::NewMember;
-    use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer};
-    use hcube_core::meta::{Change, Founder, Meta, MetaCommand, genesis};
+    use hcube_metadata::rebalancer::{MoveLimits, Rebalancer};
+    use hcube_metadata::{Change, Meta, MetaCommand, genesis};
 
     use super::*;
 

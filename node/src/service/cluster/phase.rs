@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use hcube_core::meta::Meta;
-use hcube_core::placement::NodeStatus;
+use hcube_metadata::Meta;
+use hcube_metadata::placement::NodeStatus;
 use tokio::sync::watch;
 
 use crate::Handle;
@@ -53,7 +53,7 @@ pub(crate) async fn follow_drain(handle: &Handle, phases: &watch::Sender<Phase>)
     let node = handle.node();
     let has_left = |meta: &Meta| {
         let member = meta.members.get(&node);
-        member.is_none_or(|member| member.status == NodeStatus::Draining && meta.replicas_held(node) == 0)
+        member.is_none_or(|member| member.status == NodeStatus::Draining && meta.replicas_hosted(node) == 0)
     };
     let mut is_leaving = false;
     while handle.wait_for_meta(|meta| has_left(meta) != is_leaving).await.is_some() {

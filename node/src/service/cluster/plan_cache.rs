@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use hcube_api::cluster::{PlanQuery, Rebalance};
 use hcube_api::{Code, Problem};
-use hcube_core::meta::Meta;
-use hcube_core::meta::rebalancer::{self, PlacementPreview, RebalanceProgress, TargetPlacement};
-use hcube_core::placement::{Assignment, PlanError};
+use hcube_metadata::Meta;
+use hcube_metadata::placement::{Assignment, PlanError};
+use hcube_metadata::rebalancer::{self, PlacementPreview, RebalanceProgress, TargetPlacement};
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::blocking_task::spawn_blocking;
+use crate::peer::blocking_task::spawn_blocking;
 
 /// Milliseconds after which a client may retry when the planner is busy.
 const BUSY_RETRY_MS: u64 = 1_000;
@@ -53,11 +53,11 @@ impl CachedPlan {
 }
 
 fn current_placement(meta: &Meta) -> TargetPlacement {
-    let slot = |placement: &hcube_core::meta::Placement| Assignment {
+    let slot = |placement: &hcube_metadata::Placement| Assignment {
         replicas: placement.voting_nodes().collect(),
         leader: placement.leader,
     };
-    let readers = |placement: &hcube_core::meta::Placement| {
+    let readers = |placement: &hcube_metadata::Placement| {
         placement.learners.iter().map(|learner| learner.node).collect()
     };
     TargetPlacement {

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use hcube_broker::request::ask;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::request::ask;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

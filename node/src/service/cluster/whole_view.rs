@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hcube_broker::Status;
-use hcube_broker::request::{NodeReport, SlotStatus, ask};
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::tree::CollectTree as _;
+use hcube_protocol::request::{NodeReport, SlotStatus, ask};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

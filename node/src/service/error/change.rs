@@ -1,7 +1,7 @@
 //! Translates refused changes of the metadata into problems, with advice for the administrator.
 
 use hcube_api::{Code, Problem};
-use hcube_core::meta::ChangeError;
+use hcube_metadata::ChangeError;
 
 pub(crate) fn problem(refusal: &ChangeError) -> Problem {
     let code = code(refusal);

@@ -6,9 +6,9 @@ use std::ops::Range;
 use hcube_api::groups::{DeadMessage, DeadMessages, SelectDead};
 use hcube_api::messages::unknown_partition;
 use hcube_api::{Code, Problem};
-use hcube_broker::command::GroupChange;
-use hcube_broker::request::{DeadRun, StartPosition};
 use hcube_core::ids::Vertex;
+use hcube_protocol::command::GroupChange;
+use hcube_protocol::request::{DeadRun, StartPosition};
 
 use super::{GroupClient, Positions};
 use crate::service::reads::reader::{ReadLimits, TopicReader};

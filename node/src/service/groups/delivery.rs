@@ -9,10 +9,10 @@ use hcube_api::groups::{GroupAcks, LeaseId, PullGroup};
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::messages::{PullQuery, unknown_partition};
 use hcube_api::{Code, Problem};
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
 use hcube_broker::holes::{DeliveryLimits, fit_lease};
-use hcube_broker::request::{LeasedRun, StartPosition, StoredBatch, Take};
 use hcube_core::ids::Vertex;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{LeasedRun, StartPosition, StoredBatch, Take};
 use tokio::time::Instant;
 
 use super::GroupClient;

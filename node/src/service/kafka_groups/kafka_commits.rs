@@ -8,8 +8,8 @@ use hcube_api::kafka_groups::{KafkaCommit, KafkaCommitList, KafkaGroupCommits};
 use hcube_api::messages::unknown_partition;
 use hcube_coordinator::request::{GroupRequest, GroupResponse, MemberRef};
 use hcube_core::feature;
-use hcube_core::meta::Topic;
 use hcube_core::topic::Name;
+use hcube_metadata::Topic;
 
 use super::{METADATA_BYTES_MAX, new_commit};
 use crate::service::access::caller::SUBSCRIBE;

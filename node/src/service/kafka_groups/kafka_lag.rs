@@ -9,14 +9,14 @@ use futures_util::{StreamExt as _, stream};
 use hcube_api::groups::ResetGroup;
 use hcube_api::kafka_groups::{KafkaGroupDescription, KafkaGroupList, KafkaGroupMember, KafkaGroupPartition};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::Isolation;
 use hcube_coordinator::request::{GroupRequest, GroupView, MemberRef, MemberView};
 use hcube_coordinator::topics::named;
-use hcube_core::access::AccessAction;
 use hcube_core::ids::{TopicId, Vertex};
-use hcube_core::meta::{Meta, Topic};
 use hcube_core::topic::{KAFKA_GROUPS_PARTITIONS, Name, alias_of, is_alias, kafka_groups_topic, slot_of};
+use hcube_metadata::access::AccessAction;
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::transaction::Isolation;
 use tokio::time::{Instant, sleep};
 
 use super::new_commit;

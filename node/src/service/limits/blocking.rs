@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use hcube_api::{Code, Problem};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::blocking_task::spawn_blocking;
+use crate::peer::blocking_task::spawn_blocking;
 
 /// Input of at least this size is processed on a blocking thread.
 const BLOCKING_BYTES: usize = 256 << 10;

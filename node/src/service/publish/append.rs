@@ -9,15 +9,15 @@ use hcube_api::messages::{
     BatchAck, FailedPart, ParsedMessage, PublishAck, PublishRequest, unknown_partition,
 };
 use hcube_api::{Code, Problem};
-use hcube_broker::request::{TransactionalPublish, answer};
-use hcube_broker::transaction::TransactionRef;
-use hcube_broker::{ConnectionId, PublishConnection, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ProducerId, Vertex};
 use hcube_core::limits::{BATCH_BYTES_MAX, OLD_HEADERS_MAX};
-use hcube_core::meta::{Meta, Topic, TypedSettings};
 use hcube_core::record::{Batch, BatchProducer, HEADER_BYTES, Record};
 use hcube_core::topic::Name;
+use hcube_metadata::{Meta, Topic, TypedSettings};
+use hcube_protocol::request::{TransactionalPublish, answer};
+use hcube_protocol::transaction::TransactionRef;
+use hcube_protocol::{ConnectionId, PublishConnection, Request};
 
 use super::key_layout::announce_strays;
 use crate::service::access::caller::PUBLISH;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use hcube_api::{Code, Problem};
 use hcube_core::feature;
 use hcube_core::key::Partitioner;
-use hcube_core::meta::settings::KEYS_AT_HOME;
-use hcube_core::meta::{Meta, StoredSettings, Topic};
 use hcube_core::record::{Batch, plain_bytes};
+use hcube_core::setting_names::KEYS_AT_HOME;
+use hcube_metadata::{Meta, StoredSettings, Topic};
 
 use crate::service::access::caller::Caller;
 use crate::service::broker::BrokerClient;

@@ -7,11 +7,11 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
 use hcube_api::topics::{CompactionMode, PartitionCompaction, TopicCompaction};
-use hcube_broker::request::{StartPosition, ask};
-use hcube_broker::slot::{COUNTED_BYTES_MAX, MessageCount, Tally};
-use hcube_broker::transaction::Isolation;
 use hcube_core::feature;
-use hcube_core::meta::{Meta, Topic};
+use hcube_metadata::{Meta, Topic};
+use hcube_protocol::request::{StartPosition, ask};
+use hcube_protocol::slot::{COUNTED_BYTES_MAX, MessageCount, Tally};
+use hcube_protocol::transaction::Isolation;
 
 use super::reader::{ReadLimits, TopicReader};
 use crate::service::broker::{BrokerClient, topic_ref};

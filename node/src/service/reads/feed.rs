@@ -185,7 +185,7 @@ impl Drop for Feed {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use hcube_broker::request::StoredBatch;
+    use hcube_protocol::request::StoredBatch;
 
     use super::*;
     use crate::service::reads::reader::TopicChunk;

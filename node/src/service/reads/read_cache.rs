@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use hcube_broker::transaction::Isolation;
 use hcube_core::ids::{NodeId, TopicId};
+use hcube_protocol::transaction::Isolation;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
@@ -127,7 +127,7 @@ impl CachedReads {
 
 #[cfg(test)]
 mod tests {
-    use hcube_broker::request::StoredBatch;
+    use hcube_protocol::request::StoredBatch;
 
     use super::super::reader::TopicChunk;
     use super::*;

@@ -10,17 +10,17 @@ use bytes::Bytes;
 use hcube_api::messages::frames::{BatchFrame, HEADER_BYTES};
 use hcube_api::messages::{Message, PullQuery};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::answer::Pulled;
-use hcube_broker::request::{Pull, StartPosition, StoredBatch};
-use hcube_broker::transaction::{IsolatedEnds, Isolation};
-use hcube_broker::{Error, ReadBounds};
 use hcube_core::ends::StoredEnd;
 use hcube_core::ids::{NodeId, Vertex};
-use hcube_core::meta::Topic;
 use hcube_core::record::kafka::NO_TIMESTAMP;
 use hcube_core::record::{
     Batch, BatchError, ExactRecord, Record, is_large, is_sparse, messages_count, plain_bytes,
 };
+use hcube_metadata::Topic;
+use hcube_protocol::request::answer::Pulled;
+use hcube_protocol::request::{Pull, StartPosition, StoredBatch};
+use hcube_protocol::transaction::{IsolatedEnds, Isolation};
+use hcube_protocol::{Error, ReadBounds};
 
 use crate::service::broker::{BrokerClient, BrokerReply, FailedRequest, topic_ref};
 use crate::service::error::RequestKind;
@@ -237,7 +237,7 @@ impl TopicChunk {
         Ok(frames)
     }
 
-    /// Verifies the checksum of a batch, and cuts off its deleted records. `None` if none is left.
+    /// Verifies the checksum of a batch, and trims its deleted records. `None` if none is left.
     fn undeleted(&self, stored: &StoredBatch) -> Result<Option<BatchFrame>, BatchError> {
         let frame = self.frame(stored, Batch::parse(stored.batch.clone())?);
         (frame.end() > self.log_start).then(|| frame.within(&(self.log_start..u64::MAX))).transpose()
@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deleted_records_are_cut_off() {
+    fn deleted_records_are_trimmed() {
         let records = ["a", "b", "c"].map(|value| Record { value: value.into(), ..Record::default() });
         let batch = Batch::build(BatchProducer::default(), &records).unwrap().bytes().clone();
         let batches =

@@ -11,13 +11,12 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::stream::{self, FuturesUnordered};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hcube_api::messages::Start;
 use hcube_api::{Code, Problem};
-use hcube_broker::request::StartPosition;
 use hcube_core::ids::Vertex;
+use hcube_protocol::request::StartPosition;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::sleep;
 

@@ -2,8 +2,8 @@
 
 use hcube_api::Problem;
 use hcube_core::ids::TopicId;
-use hcube_core::meta::settings::DECLARED_REPLICAS;
-use hcube_core::meta::{Annotations, Meta};
+use hcube_core::setting_names::DECLARED_REPLICAS;
+use hcube_metadata::{Annotations, Meta};
 
 /// Keeps the metadata of a partition small.
 const FACTOR_MAX: u8 = 16;

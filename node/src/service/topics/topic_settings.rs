@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use hcube_api::Problem;
 use hcube_core::key::Partitioner;
 use hcube_core::limits::{MESSAGE_BYTES_DEFAULT, MESSAGE_BYTES_MAX};
-use hcube_core::meta::settings::{
+use hcube_core::setting_names::{
     CLEANUP_POLICY, COMPACTED, DIRTY_RATIO, IMPLIED_TOMBSTONES, LAG_MAX, LAG_MIN, MESSAGE_BYTES, OWN_PREFIX,
     PARTITIONER, SEGMENT_BYTES, SEGMENT_MS, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
     TOMBSTONE_RETENTION, TOMBSTONES_STAY,
 };
-use hcube_core::meta::{Annotations, Meta, StoredSettings, TypedSettings};
 use hcube_core::topic::{Name, Retention};
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::{Annotations, Meta, StoredSettings, TypedSettings};
 
 use ValueKind::{Boolean, Choice, Int, List, Long, Ratio, Replicas, Text};
 
@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(known(MESSAGE_BYTES).unwrap().1, BATCH_BYTES_DEFAULT.to_string());
         assert_eq!(
             known(TIMESTAMP_AFTER).unwrap().1,
-            hcube_core::meta::settings::TIMESTAMP_AFTER_DEFAULT_MS.to_string()
+            hcube_core::setting_names::TIMESTAMP_AFTER_DEFAULT_MS.to_string()
         );
     }
 

@@ -7,14 +7,14 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::messages::ParsedMessage;
 use hcube_api::transactions::{AtomicAck, AtomicPart};
 use hcube_api::{Code, Problem};
-use hcube_broker::transaction::{
-    ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
-};
-use hcube_core::access::AccessAction;
 use hcube_core::key::Partitioner;
-use hcube_core::meta::Topic;
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::Name;
+use hcube_metadata::Topic;
+use hcube_metadata::access::AccessAction;
+use hcube_protocol::transaction::{
+    ProducerEpoch, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
+};
 use parking_lot::Mutex;
 
 use crate::service::broker::BrokerClient;

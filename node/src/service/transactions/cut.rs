@@ -6,12 +6,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hcube_api::cut::{ConsistentCut, OpenAtCut, PartitionCut, TopicCut};
 use hcube_api::{Code, Problem};
-use hcube_broker::request::{Ask, ask};
-use hcube_broker::transaction::PauseTicket;
 use hcube_core::feature;
 use hcube_core::ids::Slot;
-use hcube_core::meta::Topic;
 use hcube_core::topic::{Name, slot_of};
+use hcube_metadata::Topic;
+use hcube_protocol::request::{Ask, ask};
+use hcube_protocol::transaction::PauseTicket;
 
 use crate::service::access::caller::{Caller, SUBSCRIBE};
 use crate::service::broker::BrokerClient;

@@ -333,7 +333,7 @@ async fn serve(
             axum::body::to_bytes(response.into_body(), usize::MAX).await?;
             problem_response(&problem)
         }
-        Some(InjectedFault::ExecuteThenDisconnect(after)) => response.map(|body| cut(body, after)),
+        Some(InjectedFault::ExecuteThenDisconnect(after)) => response.map(|body| truncate(body, after)),
         Some(InjectedFault::ExecuteThenDelay(delay)) => {
             tokio::time::sleep(delay).await;
             response
@@ -426,7 +426,7 @@ pub fn problem_response(problem: &Problem) -> Response {
 }
 
 /// Closes the connection after this many bytes.
-fn cut(body: Body, after: usize) -> Body {
+fn truncate(body: Body, after: usize) -> Body {
     let pieces = stream::unfold((body.into_data_stream(), after), |(mut pieces, left)| async move {
         if left == 0 {
             return Some((Err(io::Error::other("cut")), (pieces, 0)));

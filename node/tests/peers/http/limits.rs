@@ -19,7 +19,7 @@ async fn read_some(stream: &mut TcpStream) -> String {
 async fn a_connection_above_the_limit_gets_a_response() {
     let cube = TestHypercube::with_config(1, Config { connections_max: 12, ..Config::default() }).await;
     let address = cube.peers[0].server.client_address();
-    let mut held = Vec::new();
+    let mut taken = Vec::new();
     let refused = eventually("a connection is refused", async || {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
@@ -28,7 +28,7 @@ async fn a_connection_above_the_limit_gets_a_response() {
             return Some(response);
         }
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-        held.push(stream);
+        taken.push(stream);
         None
     })
     .await;
@@ -38,7 +38,7 @@ async fn a_connection_above_the_limit_gets_a_response() {
         (send(cube.get(0, "/healthz")).await.status == 200).then_some(())
     })
     .await;
-    drop(held);
+    drop(taken);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 //!
 //! The server itself is unreachable: the peers find its signing key in the file that they would have saved.
 
-#[path = "../../../src/auth/tests/signer.rs"]
+#[path = "../../../src/service/auth/tests/signer.rs"]
 mod signer;
 
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use hcube_node::auth::{IssuerConfig, KeyLocation};
 use serde_json::json;
+
 use signer::TokenSigner;
 
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hcube_core::ids::NodeId;
-use hcube_core::meta::Meta;
+use hcube_metadata::Meta;
 use hcube_node::{Config, Node};
 
 use super::cluster::{NodeCluster, contents, create, eventually, publish, refused_links, settled};

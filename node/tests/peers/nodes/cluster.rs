@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use hcube_broker::request::{Pull, StartPosition, StoredBatch, TopicRef};
-use hcube_broker::{Answer, Error, Request};
 use hcube_core::feature;
 use hcube_core::ids::{ClusterId, NodeId, ProducerId, TopicId, Vertex};
+use hcube_core::meta::Founder;
 use hcube_core::meta::change::NewMember;
-use hcube_core::meta::{Change, ChangeError, Changed, Founder, Meta};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Name, Retention};
+use hcube_metadata::{Change, ChangeError, Changed, Meta};
 use hcube_node::config::Secret;
 use hcube_node::{BootstrapParams, Config, Handle, Node, NodeStartError};
+use hcube_protocol::request::{Pull, StartPosition, StoredBatch, TopicRef};
+use hcube_protocol::{Answer, Error, Request};
 use tempfile::TempDir;
 
 pub use crate::wait::{TIMEOUT, eventually};

@@ -217,7 +217,7 @@ impl PlanScenario {
 
     /// A cluster view with this many members. Each slot has as many replicas as the spec sets.
     pub fn members(mut self, peers: u16) -> Self {
-        let dimension = u8::try_from(hcube_core::cube::Cube::new(peers).unwrap().dimension()).unwrap();
+        let dimension = u8::try_from(peers.next_power_of_two().ilog2()).unwrap();
         let label = |vertex: u16| Label::new(Vertex(vertex), dimension);
         let member = |vertex: u16| MemberStatus {
             vertex: Vertex(vertex),

@@ -3,11 +3,11 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use hcube_broker::frame::ForwardedRequest;
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Frame, Request};
 use hcube_core::ids::{NodeId, TopicId, Vertex};
 use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_protocol::frame::ForwardedRequest;
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Frame, Request};
 
 use crate::counted::{Counted, Step, repeat};
 

@@ -4,10 +4,11 @@
 use std::hint::black_box;
 
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, Vertex};
+use hcube_core::meta::Founder;
 use hcube_core::meta::change::NewMember;
-use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer};
-use hcube_core::meta::{Change, Founder, Meta, MetaCommand, genesis};
-use hcube_core::placement::{Assignment, Candidate, NodeStatus, plan};
+use hcube_metadata::placement::{Assignment, Candidate, NodeStatus, plan};
+use hcube_metadata::rebalancer::{MoveLimits, Rebalancer};
+use hcube_metadata::{Change, Meta, MetaCommand, genesis};
 
 use crate::counted::{Counted, Step, repeat};
 

@@ -8,10 +8,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use hcube_core::ids::{ClusterId, Incarnation, NodeId, TopicId, Vertex};
+use hcube_core::meta::Founder;
 use hcube_core::meta::change::NewMember;
-use hcube_core::meta::rebalancer::{MoveLimits, Rebalancer, target};
-use hcube_core::meta::{Change, Founder, Meta, MetaCommand, Topic, genesis};
 use hcube_core::topic::Retention;
+use hcube_metadata::rebalancer::{MoveLimits, Rebalancer, target};
+use hcube_metadata::{Change, Meta, MetaCommand, Topic, genesis};
 
 /// Minimum total time of the measured rounds.
 const TIME_MIN: Duration = Duration::from_millis(200);

@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use hcube_broker::Frame;
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::Frame;
 
 use crate::counted::{Counted, Step, repeat};
 use crate::trio::Trio;

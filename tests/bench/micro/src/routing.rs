@@ -2,8 +2,8 @@
 
 use std::hint::black_box;
 
-use hcube_core::cube::Cube;
 use hcube_core::ids::Vertex;
+use hcube_metadata::cube::Cube;
 
 use crate::counted::{Counted, Step, repeat};
 

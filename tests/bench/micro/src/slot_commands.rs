@@ -2,8 +2,8 @@
 
 use std::hint::black_box;
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand, batch_of};
 use hcube_core::ids::{ConsumerGroupId, TopicId};
+use hcube_protocol::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand, batch_of};
 
 use crate::counted::{Counted, Step, repeat};
 

@@ -17,7 +17,7 @@ struct Run {
     /// The part of the file that is not read yet.
     bytes: Range<u64>,
     /// Earlier times count as this one. So a partition keeps its order although its times go back.
-    floor_ms: u64,
+    earliest_ms: u64,
     messages: VecDeque<ExactMessage>,
 }
 
@@ -43,7 +43,7 @@ impl<F: Read + Seek> MergedRuns<F> {
                 Some((_, run)) if rank >= previous && run.rank(&message) == rank => run.bytes.end += bytes,
                 _ => {
                     let run =
-                        Run { bytes: start..start + bytes, floor_ms: *time_ms, messages: VecDeque::new() };
+                        Run { bytes: start..start + bytes, earliest_ms: *time_ms, messages: VecDeque::new() };
                     runs.push(((rank, runs.len()), run));
                 }
             }
@@ -85,7 +85,7 @@ impl<F: Read + Seek> MergedRuns<F> {
 
 impl Run {
     fn rank(&self, message: &ExactMessage) -> Rank {
-        (message.leader_ms.max(self.floor_ms), message.partition)
+        (message.leader_ms.max(self.earliest_ms), message.partition)
     }
 }
 

@@ -157,8 +157,8 @@ fn limits_apply_to_binary_batches() {
     assert_eq!(code(batch.bytes().clone(), small), Code::MessageTooLarge);
     let few = PublishLimits { message_bytes: 9, messages: 1 };
     assert_eq!(code(batch.bytes().clone(), few), Code::BatchTooLarge);
-    let cut = batch.bytes().slice(..batch.bytes().len() - 1);
-    assert_eq!(code(cut, PublishLimits::default()), Code::InvalidBatch);
+    let truncated = batch.bytes().slice(..batch.bytes().len() - 1);
+    assert_eq!(code(truncated, PublishLimits::default()), Code::InvalidBatch);
 }
 
 #[test]

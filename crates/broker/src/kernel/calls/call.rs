@@ -1,13 +1,12 @@
 //! A request in progress at this peer.
 
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-
-use crate::command::PartitionId;
-use crate::coordinator::CoordinatorEpoch;
-use crate::frame::PublishOrder;
-use crate::request::{Error, Request};
-use crate::transaction::TransactionAnswer;
-use crate::{PublishConnection, RequestId};
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::coordinator::CoordinatorEpoch;
+use hcube_protocol::frame::PublishOrder;
+use hcube_protocol::request::{Error, Request};
+use hcube_protocol::transaction::TransactionAnswer;
+use hcube_protocol::{PublishConnection, RequestId};
 
 /// Why a call cannot be served now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +108,7 @@ pub(crate) struct PollParams {
     pub partition: PartitionId,
     pub max_records: u32,
     pub max_bytes: u32,
-    pub isolation: crate::transaction::Isolation,
+    pub isolation: hcube_protocol::transaction::Isolation,
 }
 
 /// A request in progress.
@@ -136,7 +135,7 @@ pub(crate) struct Call {
     /// The monotonic time at which that confirmation began, in milliseconds.
     pub confirming_ms: u64,
     /// Whether its last read from the disk had to end before unreadable records.
-    pub is_cut_by_damage: bool,
+    pub ends_at_damage: bool,
     /// Set while the call takes part in coalescing.
     pub poll: Option<PollKey>,
     /// The connection of this peer whose publishes keep their order.
@@ -144,7 +143,7 @@ pub(crate) struct Call {
     /// Set if such a publish is forwarded.
     pub order: Option<PublishOrder>,
     /// Those of the replica when it planned to read records for another one, if the partition is compacted.
-    pub marks: Option<Box<crate::slot::CompactionMarks>>,
+    pub marks: Option<Box<hcube_protocol::slot::CompactionMarks>>,
 }
 
 impl Call {
@@ -162,7 +161,7 @@ impl Call {
             may_be_executed: false,
             confirmed: false,
             confirming_ms: 0,
-            is_cut_by_damage: false,
+            ends_at_damage: false,
             poll: None,
             connection: None,
             order: None,

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
+use hcube_protocol::ConnectionId;
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::frame::PublishOrder;
+use hcube_protocol::request::Request;
 
 use super::call::{Call, CallId, CallState};
-use crate::ConnectionId;
-use crate::command::PartitionId;
-use crate::frame::PublishOrder;
-use crate::request::Request;
 
 type PipelineKey = (ConnectionId, PartitionId);
 
@@ -66,6 +66,7 @@ impl Pipelines {
 
     /// Records that a call is new, or has returned without effect.
     pub fn wait(&mut self, id: CallId, call: &Call) {
+        // Only the publishes of a connection have an order.
         let Some(key) = key_of(call) else { return };
         let pipeline = self.all.entry(key).or_default();
         if pipeline.remove_in_flight(id) {
@@ -102,6 +103,7 @@ impl Pipelines {
     }
 
     pub fn end_turn(&mut self, call: &Call) {
+        // Only the publishes of a connection have an order.
         let Some(key) = key_of(call) else { return };
         let pipeline = self.all.get_mut(&key).expect("a pipeline lasts as long as its calls");
         if !matches!(call.state, CallState::Commit | CallState::Forwarded(_)) {
@@ -123,6 +125,7 @@ impl Pipelines {
 
     /// Records that a call is complete or cancelled.
     pub fn remove(&mut self, id: CallId, call: &Call) {
+        // Only the publishes of a connection have an order.
         let Some(key) = key_of(call) else { return };
         let pipeline = self.all.get_mut(&key).expect("a pipeline lasts as long as its calls");
         if !pipeline.remove_in_flight(id) {

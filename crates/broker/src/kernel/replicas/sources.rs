@@ -2,12 +2,12 @@
 
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
+use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::slot::{Chunk, ChunkLocation};
+use hcube_protocol::{BatchSource, ReadFilter, ReadPlan};
 
 use super::Replicas;
-use crate::command::{PartitionId, batch_of};
-use crate::request::StoredBatch;
-use crate::slot::{Chunk, ChunkLocation};
-use crate::{BatchSource, ReadFilter, ReadPlan};
 
 impl Replicas {
     /// Where to read the first records in some offsets; `None` if this replica does not have them. They end before the next

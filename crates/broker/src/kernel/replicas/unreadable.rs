@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::command::PartitionId;
-use crate::damage::DiskPart;
-use crate::slot::{ChunkLocation, SlotStateMachine};
+use hcube_protocol::command::PartitionId;
+use hcube_protocol::damage::DiskPart;
+use hcube_protocol::slot::SlotStateMachine;
 
 /// By partition and end. They do not overlap.
 #[derive(Debug, Default)]
@@ -25,22 +25,9 @@ pub(crate) struct UnreadableRun {
     pub is_skipped: bool,
 }
 
-impl From<ChunkLocation> for DiskPart {
-    fn from(location: ChunkLocation) -> Self {
-        match location {
-            ChunkLocation::Log(_) => Self::Log,
-            ChunkLocation::File(file) => Self::File(file),
-        }
-    }
-}
-
 impl UnreadableRuns {
     pub fn iter(&self) -> impl Iterator<Item = &UnreadableRun> {
         self.0.values()
-    }
-
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut UnreadableRun> {
-        self.0.values_mut()
     }
 
     pub fn has_part(&self, part: DiskPart) -> bool {

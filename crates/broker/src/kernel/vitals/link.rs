@@ -1,8 +1,7 @@
 //! Measures the silence and the delays of one link.
 
 use hcube_core::failpoints::{self, Failpoint};
-
-use crate::protocol::observations::Pulse;
+use hcube_protocol::Pulse;
 
 /// A pulse is late if it takes this much longer than the fastest ones. TCP repeats a packet after 200 ms.
 const LATE_MS: u64 = 150;

@@ -23,7 +23,7 @@ fn summary(step: Result<PullStep, Blocked>) -> Result<(&'static str, u64), Error
 }
 
 /// A cluster with the records 2 to 5 of a partition, each in its own batch.
-fn with_records() -> (TestCluster, crate::request::TopicRef) {
+fn with_records() -> (TestCluster, hcube_protocol::request::TopicRef) {
     let mut cluster = TestCluster::new(3);
     let topic = cluster.create_topic("orders");
     for sequence in 0..6 {

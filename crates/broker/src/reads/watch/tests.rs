@@ -1,14 +1,12 @@
 //! Tests of watches.
 
 use hcube_core::ids::NodeId;
-use hcube_core::meta::settings::COMPACTED;
+use hcube_core::setting_names::COMPACTED;
+use hcube_protocol::LocalRecords::{AtEnd, Available, Unknown};
+use hcube_protocol::{Answer, Event, ProbeMode, ReadBounds};
 
 use super::*;
-use crate::ProbeMode;
 use crate::peer::tests::{TestCluster, batch, publish};
-use crate::{Answer, Event, ReadBounds};
-
-use LocalRecords::{AtEnd, Available, Unknown};
 
 const ID: RequestId = RequestId(0);
 

@@ -1,4 +1,4 @@
-//! A shard in which no log can reach the floor. One untrusted replica finds out what is lost, and continues without it: at once if disks
+//! A shard in which no log can reach the least log. One untrusted replica finds out what is lost, and continues without it: at once if disks
 //! only went back, otherwise when an administrator has accepted that.
 
 use std::cmp::Reverse;
@@ -6,16 +6,17 @@ use std::collections::BTreeSet;
 
 use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::{Change, LossCause, LossRecord};
+use hcube_core::meta::LossCause;
 use hcube_core::tree::CollectTree as _;
 use hcube_log::Certainty;
+use hcube_metadata::{Change, LossRecord};
+use hcube_protocol::request::{Answer, Error, Request};
 
 use super::{LogRepair, LogRepairs, TIMEOUT_MS, log_end, other_replicas, usable_witness};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::environment::Environment;
 use crate::repair::survey::{Bridge, Survey, SurveyGoal};
-use crate::request::{Answer, Error, Request};
 
 /// After this many ticks in which no log has grown, each replica has heard that from all others.
 const SETTLED_TICKS: u64 = 10;
@@ -47,7 +48,9 @@ impl LogRepairs {
         node: NodeId,
         result: &Result<Answer, Error>,
     ) {
+        // The replica was trusted or destroyed since the request.
         let Some(repair) = self.0.get_mut(&shard) else { return };
+        // The survey has ended since, or was given up.
         let LossStage::Surveying(survey) = &mut repair.loss else { return };
         match usable_witness(cx, shard, result).map(|witness| survey.answered(cx, node, witness)) {
             Some(Some(bridge)) => repair.loss = LossStage::Listed(bridge),
@@ -93,7 +96,7 @@ impl LogRepairs {
                 repair.loss = LossStage::Accepted(bridge);
             } else {
                 // Older peers know no bridge. The shard continues with the longest log.
-                cx.replicas.shards.fence(shard, repair.term(), longest, None);
+                cx.replicas.fence(shard, repair.term(), longest, None);
             }
         }
     }
@@ -120,7 +123,7 @@ impl LogRepair {
         cx: &mut Context<'_>,
         shard: ShardId,
         voters: &BTreeSet<NodeId>,
-        floor: Option<(u64, u64)>,
+        least_log: Option<(u64, u64)>,
     ) {
         let is_settled = self.is_blocked_for(cx.env, SETTLED_TICKS);
         self.loss = match std::mem::take(&mut self.loss) {
@@ -137,13 +140,13 @@ impl LogRepair {
                 }
             }
             LossStage::Closed(end) => {
-                self.vouched = cx.replicas.shards.position(shard, end.1).map(|_| end);
+                self.vouched = cx.replicas.shards().position(shard, end.1).map(|_| end);
                 LossStage::Closed(end)
             }
             _ if !is_settled || self.chosen(cx.env.node, voters) != Some(cx.env.node) => LossStage::Unknown,
             LossStage::Unknown => {
                 let nodes = self.witnesses.keys().copied().filter(|node| self.responds(node)).collect_tree();
-                let survey = Survey::begin(cx, shard, self.goal(voters, floor), nodes);
+                let survey = Survey::begin(cx, shard, self.goal(voters, least_log), nodes);
                 survey.map_or(LossStage::Unknown, |survey| LossStage::Surveying(Box::new(survey)))
             }
             // A restore of the disks gives up what came later. A replica that does not respond may still have it.
@@ -168,13 +171,13 @@ impl LogRepair {
         blocked.max().filter(|(last, _)| *last == self.longest()).map(|(_, Reverse(node))| node)
     }
 
-    fn goal(&self, voters: &BTreeSet<NodeId>, floor: Option<(u64, u64)>) -> SurveyGoal {
+    fn goal(&self, voters: &BTreeSet<NodeId>, least_log: Option<(u64, u64)>) -> SurveyGoal {
         let witnesses = || voters.iter().filter_map(|node| self.witnesses.get(node));
         let mut unsure = witnesses().filter(|witness| witness.certainty < Certainty::Exact);
         SurveyGoal {
-            seen: floor.or(witnesses().map(|witness| witness.seen).max()).unwrap_or_default(),
-            is_certain: floor.is_some(),
-            is_rewound: floor.is_none()
+            seen: least_log.or(witnesses().map(|witness| witness.seen).max()).unwrap_or_default(),
+            is_certain: least_log.is_some(),
+            is_rewound: least_log.is_none()
                 && unsure.clone().next().is_some()
                 && unsure.all(|witness| witness.details.as_ref().is_some_and(|details| details.is_rewound)),
         }

@@ -2,15 +2,14 @@
 
 use hcube_core::ids::NodeId;
 use hcube_core::record::{Batch, Record};
+use hcube_protocol::Event;
+use hcube_protocol::request::{TopicRef, TransactionalPublish};
+use hcube_protocol::transaction::{TransactionAnswer, TransactionRef};
 
 use super::*;
-use crate::Event;
 use crate::kernel::Kernel;
 use crate::kernel::calls::call::Call;
-use crate::peer::tests::leader_step;
-use crate::peer::tests::{TestCluster, batch, call, publish};
-use crate::request::{TopicRef, TransactionalPublish};
-use crate::transaction::{TransactionAnswer, TransactionRef};
+use crate::peer::tests::{TestCluster, batch, call, leader_step, publish};
 
 const PRODUCER: ProducerEpoch = ProducerEpoch { number: 7, epoch: 0 };
 
@@ -54,7 +53,7 @@ fn with_open_transaction() -> (TestCluster, TopicRef) {
 /// The ends of the partition for hcube's readers, and for those of Kafka.
 fn ends(cluster: &TestCluster, topic: &TopicRef) -> (u64, u64) {
     let (shard, leader) = cluster.slot_of(topic);
-    let state = cluster.peers[&leader].kernel.replicas.slots[&shard].slot.partition((topic.id, 0)).unwrap();
+    let state = cluster.peers[&leader].kernel.replicas.slots()[&shard].slot.partition((topic.id, 0)).unwrap();
     (state.visible_end().0, state.isolated_ends().unwrap().committed)
 }
 
@@ -84,7 +83,7 @@ fn a_participant_aborts_a_transaction_that_its_coordinator_has_lost() {
     assert_eq!(oldest.map(|oldest| oldest.id), Some(id()));
     // As after an unsafe recovery.
     let shard = id().slot(2).into();
-    let serial = cluster.peers[&NodeId(1)].kernel.replicas.slots[&shard]
+    let serial = cluster.peers[&NodeId(1)].kernel.replicas.slots()[&shard]
         .slot
         .transactional_ids()
         .get(&id())

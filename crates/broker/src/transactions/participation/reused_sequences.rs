@@ -5,12 +5,12 @@
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_protocol::request::{Answer, Error, TransactionalPublish};
 
 use super::{Joining, Participation};
 use crate::kernel::calls::call::{Blocked, Call};
 use crate::kernel::context::Context;
 use crate::kernel::step::LeaderStep;
-use crate::request::{Answer, Error, TransactionalPublish};
 
 /// Whether the check of a batch has found that its sequence was used before.
 pub(super) fn has_used_sequence(step: &Result<LeaderStep, Blocked>) -> bool {
@@ -30,7 +30,7 @@ fn original_offset(step: &LeaderStep) -> Option<u64> {
 }
 
 impl Participation {
-    /// Decides about a batch with a used sequence. `duplicate` would acknowledge it. `None` if it needs a grant first.
+    /// Decides about a batch with a used sequence. `duplicate` would acknowledge it. `None` if it needs a permit first.
     pub(super) fn used_sequence_step(
         &self,
         cx: &Context<'_>,
@@ -50,7 +50,7 @@ impl Participation {
             Joining::Unknown => return Ok(None),
             Joining::Begins(_) => None,
             Joining::Member(_) => {
-                let replica = &cx.replicas.slots[&shard];
+                let replica = &cx.replicas.slots()[&shard];
                 let open = replica.leadership.proposals.joined(&replica.slot, partition, &transaction.id);
                 open.and_then(|open| open.first_offset)
             }

@@ -14,7 +14,7 @@ const SECTOR_BYTES: usize = 512;
 pub enum FileInjury {
     FlippedBit(usize, u8),
     Zeros(Range<usize>),
-    Cut(usize),
+    Truncated(usize),
     Missing,
     /// Reads of this byte fail until it is written again.
     ReadError(usize),
@@ -95,7 +95,7 @@ impl Inode {
             FileInjury::Zeros(range) => contents
                 .flat_map(|bytes| bytes.iter_mut().take(range.end).skip(range.start))
                 .for_each(|byte| *byte = 0),
-            FileInjury::Cut(end) => contents.for_each(|bytes| bytes.truncate(*end)),
+            FileInjury::Truncated(end) => contents.for_each(|bytes| bytes.truncate(*end)),
             FileInjury::Missing => {}
             FileInjury::ReadError(byte) => self.unreadable.push(*byte),
         }

@@ -3,14 +3,14 @@
 use std::cell::RefMut;
 use std::sync::Arc;
 
-use hcube_broker::archive::{ArchiveCommand, ArchiveOutcome};
-use hcube_broker::request::{TopicInfo, TopicRef};
-use hcube_broker::{Answer, Error, Request, RequestId};
-use hcube_core::archive::{ArchiveCause, ArchiveSettings, ArchiveState};
 use hcube_core::ids::{ShardId, TopicId};
-use hcube_core::meta::Meta;
-use hcube_core::meta::settings::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
+use hcube_core::setting_names::{CLEANUP_POLICY, COMPACTED, LAG_MAX, TOMBSTONE_RETENTION};
 use hcube_core::topic::{Retention, slot_of};
+use hcube_metadata::Meta;
+use hcube_metadata::archive::{ArchiveCause, ArchiveSettings, ArchiveState};
+use hcube_protocol::archive::{ArchiveCommand, ArchiveOutcome};
+use hcube_protocol::request::{TopicInfo, TopicRef};
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use super::producers::ArchivedProducers;
 use crate::admin::Administrator;

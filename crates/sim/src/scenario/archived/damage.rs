@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use hcube_archive::{CHECKPOINTS, Checkpoint, RestoreMode, RestoreOrder};
-use hcube_broker::Answer;
-use hcube_broker::archive::ArchiveCommand;
-use hcube_broker::request::StartPosition;
-use hcube_core::archive::ArchiveSettings;
 use hcube_core::ids::ShardId;
 use hcube_core::record::Record;
 use hcube_core::topic::slot_of;
 use hcube_log::disk::faulty::FileInjury;
+use hcube_metadata::archive::ArchiveSettings;
+use hcube_protocol::Answer;
+use hcube_protocol::archive::ArchiveCommand;
+use hcube_protocol::request::StartPosition;
 
 use super::cluster::{ArchivedCluster, SimLoad, settings};
 use super::disasters::healthy_cluster;

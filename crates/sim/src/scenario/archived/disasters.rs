@@ -1,10 +1,10 @@
 //! Disasters after which the same cluster continues with its archive.
 
-use hcube_broker::archive::ArchiveCommand;
-use hcube_broker::{Answer, Request};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Change;
 use hcube_core::topic::slot_of;
+use hcube_metadata::Change;
+use hcube_protocol::archive::ArchiveCommand;
+use hcube_protocol::{Answer, Request};
 
 use super::cluster::{ArchivedCluster, SimLoad, settings};
 use super::producers::ArchivedProducers;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hcube_broker::request::TopicRef;
-use hcube_broker::transaction::TransactionChange;
-use hcube_broker::{Answer, Error, Request, RequestId};
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::transaction::TransactionChange;
+use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use crate::clients::transactional::{LedgerContext, SimTransactor, Starts};
 use crate::invariants::check;
@@ -130,7 +130,7 @@ impl ArchivedProducers {
         let present: BTreeSet<_> = (0..=HELD_PARTITION).flat_map(numbers).collect();
         let held: BTreeSet<_> = numbers(HELD_PARTITION).collect();
         let is_compacted =
-            restored.meta.annotations(self.topic.id).contains_key(hcube_core::meta::settings::COMPACTED);
+            restored.meta.annotations(self.topic.id).contains_key(hcube_core::setting_names::COMPACTED);
         for (number, transaction) in self.ledger.transactions.iter().enumerate() {
             if !present.contains(&number)
                 && (number < self.durable_from || transaction.reported != Some(true))

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use hcube_archive::{ArchiveJob, Checkpoint, RestoreMode, RestoreOrder, StoreError, jobs};
-use hcube_broker::archive::ArchiveCommand;
-use hcube_core::archive::ArchiveCause;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_log::disk::faulty::FaultyDisk;
+use hcube_metadata::archive::ArchiveCause;
+use hcube_protocol::archive::ArchiveCommand;
 
 use super::cluster::{ArchivedCluster, SimLoad, settings};
 use super::damage::needed_object;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hcube_broker::damage::{DamageReport, RepairOrder};
-use hcube_broker::request::TopicRef;
-use hcube_broker::{Answer, Error, PartitionId, Request};
 use hcube_core::ids::{ConsumerGroupId, NodeId, ShardId, TopicId};
-use hcube_core::meta::{Change, Placement};
 use hcube_core::record::{Batch, BatchProducer, Record};
 use hcube_core::topic::{Retention, slot_of};
+use hcube_metadata::{Change, Placement};
+use hcube_protocol::damage::{DamageReport, RepairOrder};
+use hcube_protocol::request::TopicRef;
+use hcube_protocol::{Answer, Error, PartitionId, Request};
 
 use crate::convergence::differences;
 use crate::faults::is_down;

@@ -1,8 +1,8 @@
 //! Damage on most or all replicas of a slot.
 
-use hcube_broker::Answer;
-use hcube_broker::request::StartPosition;
 use hcube_log::disk::faulty::FileInjury;
+use hcube_protocol::Answer;
+use hcube_protocol::request::StartPosition;
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::clients::pull;
@@ -31,7 +31,7 @@ fn is_only_in_log(run: &RecoveringCluster, at: usize, index: usize) -> bool {
     let message = &run.acknowledged[index];
     let slot = run.sim.machines[at].peer().and_then(|peer| peer.slot(run.shard(message.partition)));
     let chunk = slot.and_then(|slot| slot.partition(message.partition)?.chunks_from(message.offset).next());
-    chunk.is_none_or(|chunk| matches!(chunk.location, hcube_broker::slot::ChunkLocation::Log(_)))
+    chunk.is_none_or(|chunk| matches!(chunk.location, hcube_protocol::slot::ChunkLocation::Log(_)))
 }
 
 /// Each byte has a good copy, so nothing is lost.

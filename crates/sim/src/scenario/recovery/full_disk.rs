@@ -1,8 +1,8 @@
 //! A disk fills with a large topic, while its peer is behind or damaged. Only a deletion frees it.
 
-use hcube_broker::{Answer, Request};
 use hcube_log::disk::Disk as _;
 use hcube_log::disk::faulty::FileInjury;
+use hcube_protocol::{Answer, Request};
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::invariants::check;
@@ -40,7 +40,7 @@ pub(super) fn fill_and_delete(run: &mut RecoveringCluster) {
             let files = disk.content();
             let mut segments = files.iter().filter(|(path, bytes)| path.ends_with(".wal") && *bytes > 4096);
             if let Some((path, bytes)) = segments.next_back() {
-                run.sim.machines[at].injure(path, &FileInjury::Cut(*bytes as usize / 2));
+                run.sim.machines[at].injure(path, &FileInjury::Truncated(*bytes as usize / 2));
             }
         }
     }

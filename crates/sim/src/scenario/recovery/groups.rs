@@ -1,16 +1,15 @@
 //! A group of hcube and one of Kafka, which read the first partition of a recovery. Neither may skip a new message.
 
-use hcube_broker::command::{DeliveryOutcome, GroupChange};
 use hcube_broker::holes::{DeliveryLimits, fit_lease};
-use hcube_broker::request::{Consume, LeasedRun, Take, TopicRef};
-use hcube_broker::{Answer, Request};
 use hcube_coordinator::entry::Commit;
 use hcube_coordinator::id::GroupId;
 use hcube_coordinator::request::{GroupCall, GroupRequest, GroupResponse, MemberRef, decode};
 use hcube_coordinator::topics::GroupCaller;
 use hcube_core::consumer_group::GroupSettings;
-
 use hcube_core::topic::kafka_groups_topic;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange};
+use hcube_protocol::request::{Consume, LeasedRun, Take, TopicRef};
+use hcube_protocol::{Answer, Request};
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::invariants::{check, violated};

@@ -1,10 +1,11 @@
 //! Two of three disks are gone. The administrator recovers the metadata, replaces the peers, and recovers the slots. Any step may be
 //! interrupted, and is then repeated.
 
-use hcube_broker::recovery::{MetadataStatuses, RecoveryError, choose_survivor};
-use hcube_broker::{Answer, Request, recovered_in_epoch};
+use hcube_broker::recovered_in_epoch;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Change;
+use hcube_metadata::Change;
+use hcube_protocol::recovery::{MetadataStatuses, RecoveryError, choose_survivor};
+use hcube_protocol::{Answer, Request};
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::admin::Administrator;

@@ -1,13 +1,13 @@
 //! Disks with valid checksums and the wrong content: mostly from snapshots.
 
-use hcube_broker::Request;
-use hcube_broker::command::SlotCommand;
-use hcube_broker::damage::RepairOrder;
-use hcube_broker::slot::SlotStateMachine;
 use hcube_core::ids::ShardId;
-use hcube_core::meta::{Change, Meta, MetaCommand};
 use hcube_log::disk::faulty::FaultyDisk;
 use hcube_log::{Base, Log, Op};
+use hcube_metadata::{Change, Meta, MetaCommand};
+use hcube_protocol::Request;
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::damage::RepairOrder;
+use hcube_protocol::slot::SlotStateMachine;
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::invariants::check;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hcube_broker::Answer;
-use hcube_broker::request::{StartPosition, TopicRef};
 use hcube_core::ids::NodeId;
-use hcube_core::meta::{LossCause, LossRecord, LostRange};
+use hcube_core::meta::LossCause;
+use hcube_metadata::{LossRecord, LostRange};
+use hcube_protocol::Answer;
+use hcube_protocol::request::{StartPosition, TopicRef};
 
 use super::cluster::{AcknowledgedMessage, RecoveringCluster, SECOND_US};
 use crate::clients::pull;

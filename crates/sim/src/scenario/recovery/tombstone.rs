@@ -1,10 +1,10 @@
 //! Damage erases the tombstone of a replica, which then returns from the older frames of the log.
 
-use hcube_broker::Request;
-use hcube_core::meta::Change;
 use hcube_log::disk::faulty::FileInjury;
 use hcube_log::disk::{Disk as _, File as _};
 use hcube_log::{HardState, Log};
+use hcube_metadata::Change;
+use hcube_protocol::Request;
 
 use super::cluster::{RecoveringCluster, SECOND_US};
 use crate::invariants::check;

@@ -7,11 +7,11 @@ use hcube_api::admin::{Recovered, UnsafeRecover};
 use hcube_api::cluster::DataLoss;
 use hcube_api::{Code, Problem};
 use hcube_broker::recovered_in_epoch;
-use hcube_broker::recovery::{MetadataStatus, MetadataStatuses, RecoveryError, choose_survivor};
-use hcube_broker::request::ask;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Meta;
 use hcube_core::tree::CollectTree as _;
+use hcube_metadata::Meta;
+use hcube_protocol::recovery::{MetadataStatus, MetadataStatuses, RecoveryError, choose_survivor};
+use hcube_protocol::request::ask;
 use http::StatusCode;
 
 use crate::http::admin::members::AdminService;

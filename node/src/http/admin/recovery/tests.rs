@@ -1,8 +1,9 @@
 //! Which slots are recovered, and from which replica.
 
 use hcube_core::ids::{ClusterId, Incarnation, Slot, Vertex};
+use hcube_core::meta::Founder;
 use hcube_core::meta::change::NewMember;
-use hcube_core::meta::{Founder, MetaCommand, genesis};
+use hcube_metadata::{MetaCommand, genesis};
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hcube_core::ids::{NodeId, ShardId, Slot};
-use hcube_core::meta::Placement;
+use hcube_metadata::Placement;
 
 use super::MemberStates;
 use crate::service::cluster::plan_cache::CachedPlan;
@@ -15,9 +15,9 @@ impl MemberStates<'_> {
     /// The reason why a node's replicas cannot move away. `None` while they move or wait for a free transfer.
     pub(crate) fn drain_blocker(&self, node: NodeId, plan: &CachedPlan) -> Option<String> {
         let meta = &self.view.meta;
-        let held = || self.view.slots().filter(|(_, placement)| Self::holds_replica(placement, node));
+        let hosted = || self.view.slots().filter(|(_, placement)| Self::holds_replica(placement, node));
         let is_assigned = |placement: &Placement| placement.replicas().any(|replica| replica.node == node);
-        if meta.paused && held().any(|(_, placement)| is_assigned(placement)) {
+        if meta.paused && hosted().any(|(_, placement)| is_assigned(placement)) {
             return Some("moves are paused: resume them".into());
         }
         let target = match &plan.target {
@@ -28,7 +28,7 @@ impl MemberStates<'_> {
             let slot = shard.slot().map_or(usize::MAX, |Slot(slot)| slot.into());
             target.slots.get(slot).is_some_and(|assignment| assignment.replicas.contains(&node))
         };
-        let stuck: Vec<ShardId> = held().map(|(shard, _)| shard).filter(|shard| stays(*shard)).collect();
+        let stuck: Vec<ShardId> = hosted().map(|(shard, _)| shard).filter(|shard| stays(*shard)).collect();
         if !stuck.is_empty() {
             let (slots, replication) = (format_shards(&stuck), meta.replication);
             return Some(format!(

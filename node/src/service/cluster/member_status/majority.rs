@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hcube_api::cluster::Rebalance;
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_core::meta::Placement;
-use hcube_core::meta::rebalancer::lacks_majority;
+use hcube_metadata::Placement;
+use hcube_metadata::rebalancer::lacks_majority;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::MemberStates;

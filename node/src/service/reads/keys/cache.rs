@@ -106,8 +106,8 @@ impl IndexCache {
         for (used, other) in by_age {
             let entry = &self.entries[&other];
             match active.get_mut(&entry.tenant).filter(|_| entry.tenant != tenant && now < used + IDLE_TIME) {
-                Some(held) if *held <= share => continue,
-                Some(held) => *held = held.saturating_sub(entry.bytes()),
+                Some(taken) if *taken <= share => continue,
+                Some(taken) => *taken = taken.saturating_sub(entry.bytes()),
                 None => {}
             }
             bytes = bytes.saturating_sub(entry.bytes());

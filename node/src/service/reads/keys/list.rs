@@ -6,7 +6,7 @@ use hcube_api::Problem;
 use hcube_api::cursor::Cursor;
 use hcube_api::keys::{INDEXING, KeysPage, KeysQuery, has_reason};
 use hcube_api::messages::Message;
-use hcube_broker::request::StartPosition;
+use hcube_protocol::request::StartPosition;
 
 use super::read::SCAN;
 use super::search::KeySearch;

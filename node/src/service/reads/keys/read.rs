@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hcube_api::Problem;
 use hcube_api::messages::Message;
-use hcube_broker::request::StartPosition;
+use hcube_protocol::request::StartPosition;
 
 use crate::service::limits::blocking::{run_blocking, run_expanding};
 use crate::service::reads::reader::{ReadLimits, TopicChunk, TopicReader, damaged};

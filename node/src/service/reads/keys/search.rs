@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::messages::Message;
 use hcube_api::{Code, Problem};
-use hcube_broker::request::StartPosition;
 use hcube_core::key::{KeyDigest, KeyHasher};
+use hcube_protocol::request::StartPosition;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -6,10 +6,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use hcube_api::Problem;
 use hcube_api::messages::Message;
-use hcube_broker::request::StartPosition;
-use hcube_broker::slot::OpenTransaction;
-use hcube_broker::transaction::Isolation;
 use hcube_core::record::Batch;
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::slot::OpenTransaction;
+use hcube_protocol::transaction::Isolation;
 use tokio::time::Instant;
 
 use super::read::{OffsetRead, SCAN, SCAN_TIME, decode, read_at};

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use hcube_api::Problem;
-use hcube_broker::ReadBounds;
-use hcube_broker::request::{StartPosition, StoredBatch};
 use hcube_core::record::kafka::{PLACED_BYTES, set_append_time};
 use hcube_core::record::{Batch, BatchError};
+use hcube_protocol::ReadBounds;
+use hcube_protocol::request::{StartPosition, StoredBatch};
 
 use super::time_search::has_leader_time;
 use super::{ReadLimits, TopicChunk, TopicReader, damaged};

@@ -9,10 +9,10 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use hcube_api::Problem;
 use hcube_api::messages::{Start, unknown_partition};
-use hcube_broker::request::StartPosition;
-use hcube_broker::transaction::Isolation;
 use hcube_core::limits::MESSAGE_BYTES_DEFAULT;
-use hcube_core::meta::{Topic, TypedSettings};
+use hcube_metadata::{Topic, TypedSettings};
+use hcube_protocol::request::StartPosition;
+use hcube_protocol::transaction::Isolation;
 
 use super::{ReadLimits, TopicChunk, TopicReader};
 use crate::service::broker::BrokerClient;

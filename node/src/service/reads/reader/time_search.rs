@@ -7,11 +7,11 @@ use std::ops::Range;
 
 use hcube_api::Problem;
 use hcube_api::messages::frames::BatchFrame;
-use hcube_broker::request::{StartPosition, ask};
-use hcube_broker::slot::TimeSpan;
 use hcube_core::feature;
 use hcube_core::record::kafka::{NO_TIMESTAMP, TimeSource};
 use hcube_core::record::{BatchError, is_large};
+use hcube_protocol::request::{StartPosition, ask};
+use hcube_protocol::slot::TimeSpan;
 
 use super::{ReadLimits, TopicChunk, TopicReader, damaged};
 use crate::service::broker::topic_ref;

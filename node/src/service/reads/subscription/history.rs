@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_api::Problem;
-use hcube_broker::request::{StartPosition, StoredBatch};
+use hcube_protocol::request::{StartPosition, StoredBatch};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::memory::ChunkMemory;

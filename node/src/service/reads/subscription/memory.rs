@@ -58,18 +58,18 @@ impl BufferedChunk {
     /// Counts the memory of the chunk until this buffer is dropped as well.
     pub fn hold(&self, buffer: Bytes) -> Bytes {
         match &self.memory {
-            Some(memory) => Bytes::from_owner(HeldBuffer { buffer, _memory: Arc::clone(memory) }),
+            Some(memory) => Bytes::from_owner(CountedBuffer { buffer, _memory: Arc::clone(memory) }),
             None => buffer,
         }
     }
 }
 
-struct HeldBuffer {
+struct CountedBuffer {
     buffer: Bytes,
     _memory: Arc<Reservation>,
 }
 
-impl AsRef<[u8]> for HeldBuffer {
+impl AsRef<[u8]> for CountedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }

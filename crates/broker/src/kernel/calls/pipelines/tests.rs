@@ -1,14 +1,14 @@
 //! Tests of pipelines whose frames are lost, late or sent to an old leader.
 
-use hcube_core::feature;
 use std::sync::Arc;
 
+use hcube_core::feature;
 use hcube_core::record::{Batch, BatchProducer, Record};
+use hcube_protocol::request::{Answer, Error, TopicRef};
+use hcube_protocol::{Action, Event, Frame, PublishConnection, RequestId};
 
 use super::*;
 use crate::peer::tests::{TestCluster, publish};
-use crate::request::{Answer, Error, TopicRef};
-use crate::{Action, Event, Frame, PublishConnection, RequestId};
 
 struct Fixture {
     cluster: TestCluster,
