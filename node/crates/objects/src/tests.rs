@@ -138,7 +138,7 @@ fn incomplete_credentials_are_refused_without_a_request() {
 
 #[tokio::test]
 async fn each_provider_creates_conditionally_and_once() {
-    let pem = std::fs::read_to_string("../../node/src/auth/tests/test-key-rsa.pem").unwrap();
+    let pem = std::fs::read_to_string("../../src/service/auth/tests/test-key-rsa.pem").unwrap();
     let google =
         serde_json::json!({"private_key": pem, "private_key_id": "1", "client_email": "a@b.invalid"})
             .to_string();

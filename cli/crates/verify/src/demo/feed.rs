@@ -3,7 +3,7 @@
 use hcube_api::messages::{ParsedMessage, PublishLimits, parse_lines};
 
 /// Earthquakes of one week, reported by the USGS (see `demo/README.md`).
-const FEED: &str = include_str!("../../../../demo/earthquakes.ndjson");
+const FEED: &str = include_str!("../../../../../demo/earthquakes.ndjson");
 
 /// The events in chronological order.
 pub fn events() -> Vec<ParsedMessage> {
