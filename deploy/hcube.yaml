@@ -40,7 +40,7 @@ metadata:
     app.kubernetes.io/part-of: hcube
     app.kubernetes.io/version: 0.1.0
 ---
-# Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
+# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -251,7 +251,7 @@ spec:
       subresources:
         status: {}
 ---
-# Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
+# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -1883,7 +1883,7 @@ spec:
           statusReplicasPath: .status.replicas
         status: {}
 ---
-# Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
+# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -73,10 +73,10 @@ const LAYERS: &[(&str, u32)] = &[
 /// Packages without I/O, threads, clocks and randomness, with their directories.
 const PURE: &[(&str, &str)] = &[
     ("hcube-core", "crates/core/src/"),
-    ("hcube-consensus", "crates/consensus/src/"),
-    ("hcube-broker", "crates/broker/src/"),
-    ("hcube-coordinator", "crates/coordinator/src/"),
-    ("hcube-archive", "crates/archive/src/"),
+    ("hcube-consensus", "node/crates/consensus/src/"),
+    ("hcube-broker", "node/crates/broker/src/"),
+    ("hcube-coordinator", "node/crates/coordinator/src/"),
+    ("hcube-archive", "node/crates/archive/src/"),
     ("hcube-health", "crates/health/src/"),
 ];
 const IO_CRATES: &[&str] = &["axum", "rand", "reqwest", "rustix", "tempfile", "tokio"];

@@ -1,6 +1,6 @@
 //! Deliberate bugs that the simulator must find.
 //!
-//! They can only be enabled in builds with the feature `failpoints`, which only `crates/sim` uses. In all other
+//! They can only be enabled in builds with the feature `failpoints`, which only `node/crates/sim` uses. In all other
 //! builds, [`is_enabled`] is always false.
 
 /// A deliberate bug inside the product.

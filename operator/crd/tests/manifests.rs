@@ -62,7 +62,7 @@ const RESOURCES: &str = "\
 # Kubernetes resources
 
 The fields of the resources that [the operator](../kubernetes.md) manages. `kubectl explain` prints the same, and also the
-fields within types of Kubernetes. This page is generated from `crates/crd`.
+fields within types of Kubernetes. This page is generated from `operator/crd`.
 ";
 
 /// Fields with a type of Kubernetes. The reference leaves out their inner fields.

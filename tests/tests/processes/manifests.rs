@@ -86,20 +86,20 @@ fn registered(path: &str, prefix: &str) -> Vec<RegisteredMetric> {
 
 fn metrics_of_peers() -> Vec<RegisteredMetric> {
     let files = [
-        ("node/src/metrics.rs", "hcube"),
-        ("node/src/metrics/health.rs", "hcube"),
-        ("node/src/metrics/disk.rs", "hcube"),
-        ("node/src/metrics/archive.rs", "hcube"),
-        ("node/src/metrics/topics.rs", "hcube"),
-        ("node/src/metrics/compaction.rs", "hcube"),
-        ("node/src/metrics/threads.rs", "hcube"),
-        ("node/src/metrics/transactions.rs", "hcube"),
-        ("node/src/metrics/zones.rs", "hcube"),
-        ("node/src/metrics/groups.rs", "hcube_group"),
-        ("node/src/metrics/kafka_groups.rs", "hcube_kafka_group"),
-        ("node/src/metrics/http.rs", "hcube_http"),
-        ("node/src/metrics/auth.rs", "hcube_signing_keys"),
-        ("node/src/metrics/tokens.rs", "hcube_token"),
+        ("node/src/peer/metrics.rs", "hcube"),
+        ("node/src/peer/metrics/health.rs", "hcube"),
+        ("node/src/peer/metrics/disk.rs", "hcube"),
+        ("node/src/peer/metrics/archive.rs", "hcube"),
+        ("node/src/peer/metrics/topics.rs", "hcube"),
+        ("node/src/peer/metrics/compaction.rs", "hcube"),
+        ("node/src/peer/metrics/threads.rs", "hcube"),
+        ("node/src/peer/metrics/transactions.rs", "hcube"),
+        ("node/src/peer/metrics/zones.rs", "hcube"),
+        ("node/src/peer/metrics/groups.rs", "hcube_group"),
+        ("node/src/peer/metrics/kafka_groups.rs", "hcube_kafka_group"),
+        ("node/src/peer/metrics/http.rs", "hcube_http"),
+        ("node/src/peer/metrics/auth.rs", "hcube_signing_keys"),
+        ("node/src/peer/metrics/tokens.rs", "hcube_token"),
     ];
     files.into_iter().flat_map(|(path, prefix)| registered(path, prefix)).collect()
 }

@@ -93,11 +93,11 @@ fn a_change_selects_the_parts_that_it_reaches() {
         ("node/console/a new file.js", "console all"),
         ("node/src/kafka/fetch/read.rs", "processes kafka_clients::"),
         ("tests/kafka/run", "processes kafka_clients::"),
-        ("crates/broker/src/archiving/captures.rs", "processes archive::"),
+        ("node/crates/broker/src/archiving/captures.rs", "processes archive::"),
         ("crates/client/src/lib.rs", "semver all"),
         ("crates/core/src/ids.rs", "semver all"),
-        ("crates/broker/src/transactions/coordination.rs", "kafka all"),
-        ("crates/coordinator/src/classic.rs", "kafka all"),
+        ("node/crates/broker/src/transactions/coordination.rs", "kafka all"),
+        ("node/crates/coordinator/src/classic.rs", "kafka all"),
         ("node/src/kafka/produce.rs", "kafka all"),
         ("tests/tests/processes/servers.rs", "processes servers::"),
     ] {
@@ -133,7 +133,7 @@ fn a_part_that_has_passed_waits_for_its_next_change() {
             echo "Summary [ 1s] 3 tests run"; false
         }"#;
     machine.ok(&format!("echo '{stages}' >>tests/stages.sh; commit; git branch origin/main"));
-    machine.ok("for file in node/console/a docs/servers.md crates/log/a; do install -D /dev/null $file; done; commit");
+    machine.ok("for file in node/console/a docs/servers.md node/crates/log/a; do install -D /dev/null $file; done; commit");
     assert_eq!(
         machine.after("tests/run --stage processes -- damage::a"),
         "console all, processes servers::, processes damage::"

@@ -3,7 +3,7 @@
 use crate::modules::imports_by_crate;
 use crate::{assert_none, product_code, rust_sources};
 
-const SOURCES: &str = "crates/broker/src/";
+const SOURCES: &str = "node/crates/broker/src/";
 /// The modules that all components may use. Each other one is a component, except for `peer`, which connects them.
 const SHARED: [&str; 3] = ["kernel", "protocol", "slot"];
 /// The types that could grow with each feature, and in how many files each may have methods.
@@ -44,7 +44,7 @@ fn only_the_peer_imports_components() {
     let part = |module: &str| module.split("::").next().unwrap_or_default().to_owned();
     let sources = sources();
     let mut offenders = Vec::new();
-    for (module, imported) in &imports_by_crate(&sources)["crates/broker"] {
+    for (module, imported) in &imports_by_crate(&sources)["node/crates/broker"] {
         let is_foreign = |other: &&String| part(other) != part(module) && !SHARED.contains(&&*part(other));
         if !["", "peer"].contains(&&*part(module)) {
             offenders

@@ -8,7 +8,7 @@ use crate::{assert_none, product_code, rust_sources};
 const COMMON_NAMES: &[&str] = &["Config", "Context", "Error", "Result"];
 
 /// Packages whose modules add methods to a type of their parent, which holds the state of all of them.
-const SHARED_STATE: &[&str] = &["cli", "crates/consensus", "crates/log"];
+const SHARED_STATE: &[&str] = &["cli", "node/crates/consensus", "node/crates/log"];
 
 /// The modules that every protocol of a peer uses, and what belongs to a single protocol.
 const SERVICE: &str = "node/src/service";

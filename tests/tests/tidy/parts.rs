@@ -5,7 +5,7 @@ use super::{assert_none, files, text_of};
 /// A part, and the sources that must select it: those below the directories whose path contains one of the words.
 const FEATURES: &[(&str, &[&str], &[&str])] = &[
     ("processes archive::", &["cli/", "crates/", "node/"], &["archiv"]),
-    ("kubernetes archive::", &["crates/crd/", "operator/"], &["archiv"]),
+    ("kubernetes archive::", &["operator/crd/", "operator/"], &["archiv"]),
     ("processes damage::", &["cli/", "crates/", "node/"], &["damage", "repair", "scrub", "trust"]),
     ("processes kafka_clients::", &["crates/core/", "node/"], &["kafka"]),
     ("kafka all", &["crates/", "node/"], &["coordinator", "kafka", "transaction"]),
@@ -13,7 +13,7 @@ const FEATURES: &[(&str, &[&str], &[&str])] = &[
 ];
 
 /// Clients and test programs, which the tests of a server's feature do not depend on.
-const OTHER_SOURCES: &[&str] = &["crates/sim/", "crates/verify/", "crates/client/src/client/"];
+const OTHER_SOURCES: &[&str] = &["node/crates/sim/", "cli/crates/verify/", "crates/client/src/client/"];
 
 struct Part {
     stage: String,

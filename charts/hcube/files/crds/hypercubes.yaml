@@ -1,4 +1,4 @@
-# Generated from crates/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
+# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -1,4 +1,4 @@
-//! How an unbound machine becomes a member, like `node/src/bootstrap.rs`.
+//! How an unbound machine becomes a member, like `node/src/peer/bootstrap.rs`.
 //!
 //! The log is written first, then the identity. Until the identity is written, the machine has not voted or
 //! acknowledged anything, so an interrupted attempt can be repeated.

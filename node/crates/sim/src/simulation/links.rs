@@ -21,7 +21,7 @@ impl Simulation {
         self.machines.iter().position(|machine| machine.incarnation == disk)
     }
 
-    /// Whether a machine accepts frames from another one, like `node/src/links/admission.rs`. The sender must be a
+    /// Whether a machine accepts frames from another one, like `node/src/peer/links/admission.rs`. The sender must be a
     /// member with the disk to which its node id is bound, a removed member that may not have been notified yet, or a
     /// node that joined later.
     pub(super) fn admits(&self, at: usize, from: usize) -> bool {
