@@ -35,19 +35,18 @@ fifth_of_commit() {
     echo $((0x$(git rev-parse HEAD | cut -c1-8) % 5 + 1))
 }
 
-# first_match PATTERN...: the first line of the input that matches one of the patterns.
+# first_match PLACE...: the first line of the input that is in one of these folders, modules or files.
 first_match() {
-    local path pattern
+    local path place
     while IFS= read -r path; do
-        for pattern in "$@"; do
-            # shellcheck disable=SC2053 # It is a pattern.
-            [[ $path != $pattern ]] || { echo "$path" && return; }
+        for place in "$@"; do
+            [[ $path != "$place" && $path != "$place"[./]* ]] || { echo "$path" && return; }
         done
     done
     return 1
 }
 
-# has_passed 'STAGE PART' PATTERN...: whether a part has passed since the last change of its paths.
+# has_passed 'STAGE PART' PLACE...: whether a part has passed since the last change of its paths.
 has_passed() {
     local commit
     [[ -z ${HCUBE_BASE:-} && -e $passed_parts ]] &&
@@ -117,7 +116,7 @@ record_parts() {
 
 # select_parts 'TURN...' PATH...: selects the parts that have one of these turns, and those that the paths reach.
 select_parts() {
-    local turns=" $1 " stage part turn listed patterns path
+    local turns=" $1 " stage part turn listed places path
     shift
     # Without -r, a backslash continues a line.
     while read stage part turn listed; do
@@ -125,11 +124,11 @@ select_parts() {
         if [[ $turns == *" $turn "* ]]; then
             reasons[$stage $part]="turn $turn"
         fi
-        read -ra patterns <<<"$listed"
+        read -ra places <<<"$listed"
         if [[ $part == *::* ]]; then
-            patterns+=("tests/tests/$stage/${part%%::*}[./]*")
+            places+=("tests/tests/$stage/${part%%::*}")
         fi
-        if path=$(first_match "${patterns[@]}" < <(printf '%s\n' "$@")) && ! has_passed "$stage $part" "${patterns[@]}"; then
+        if path=$(first_match "${places[@]}" < <(printf '%s\n' "$@")) && ! has_passed "$stage $part" "${places[@]}"; then
             reasons[$stage $part]="$path has changed"
         fi
     done < <(grep -vE '^(#|$)' tests/parts.txt)

@@ -12,6 +12,8 @@ mod modules;
 mod parts;
 #[path = "tidy/settings.rs"]
 mod settings;
+#[path = "tidy/walls.rs"]
+mod walls;
 #[path = "tidy/words.rs"]
 mod words;
 
@@ -47,23 +49,25 @@ const LAYERS: &[(&str, u32)] = &[
     ("hcube-log", 1),
     ("hcube-api", 1),
     ("hcube-crd", 1),
+    ("hcube-metadata", 1),
     ("hcube-consensus", 2),
     ("hcube-client", 2),
     ("hcube-health", 2),
-    ("hcube-broker", 3),
+    ("hcube-protocol", 3),
     ("hcube-examples", 3),
     ("hcube-load", 3),
     ("hcube-operator", 3),
+    ("hcube-cli-common", 3),
+    ("hcube-broker", 4),
     ("hcube-coordinator", 4),
     ("hcube-archive", 4),
     ("hcube-storage", 4),
-    ("hcube-sim", 5),
-    ("hcube-objects", 5),
-    ("hcube-node", 6),
-    ("hcube-cli-common", 3),
     ("hcube-input", 4),
     ("hcube-local", 4),
+    ("hcube-sim", 5),
+    ("hcube-objects", 5),
     ("hcube-verify", 5),
+    ("hcube-node", 6),
     ("hcube-cli", 7),
     ("hcube-tests", 8),
     ("hcube-compare", 8),
@@ -73,6 +77,8 @@ const LAYERS: &[(&str, u32)] = &[
 /// Packages without I/O, threads, clocks and randomness, with their directories.
 const PURE: &[(&str, &str)] = &[
     ("hcube-core", "crates/core/src/"),
+    ("hcube-metadata", "node/crates/metadata/src/"),
+    ("hcube-protocol", "node/crates/protocol/src/"),
     ("hcube-consensus", "node/crates/consensus/src/"),
     ("hcube-broker", "node/crates/broker/src/"),
     ("hcube-coordinator", "node/crates/coordinator/src/"),

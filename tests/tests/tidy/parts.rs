@@ -18,8 +18,8 @@ const OTHER_SOURCES: &[&str] = &["node/crates/sim/", "cli/crates/verify/", "crat
 struct Part {
     stage: String,
     name: String,
-    /// Each alternative of each pattern, so that only `*` remains special.
-    patterns: Vec<String>,
+    /// Folders, modules and files.
+    places: Vec<String>,
 }
 
 fn parts() -> Vec<Part> {
@@ -28,31 +28,24 @@ fn parts() -> Vec<Part> {
         let mut words = line.split_whitespace();
         let stage = words.next()?.to_owned();
         let name = words.next()?.to_owned();
-        Some(Part { stage, name, patterns: words.skip(1).flat_map(alternatives).collect() })
+        Some(Part { stage, name, places: words.skip(1).map(str::to_owned).collect() })
     };
     text.lines().filter(|line| !line.starts_with('#')).filter_map(parse).collect()
 }
 
-/// Expands each `@(a|b)` of a pattern, the innermost first.
-fn alternatives(pattern: &str) -> Vec<String> {
-    let Some((before, rest)) = pattern.rsplit_once("@(") else { return vec![pattern.to_owned()] };
-    let (choices, after) = rest.split_once(')').expect("each parenthesis is closed");
-    choices.split('|').flat_map(|choice| alternatives(&format!("{before}{choice}{after}"))).collect()
-}
 
-fn matches(pattern: &str, path: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == path };
-    let Some(path) = path.strip_prefix(start) else { return false };
-    (0..=path.len()).filter_map(|at| path.get(at..)).any(|rest| matches(pattern, rest))
+
+fn contains(place: &str, path: &str) -> bool {
+    path.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/']))
 }
 
 #[test]
-fn each_pattern_and_module_of_the_parts_exists() {
+fn each_place_and_module_of_the_parts_exists() {
     let files = files();
     let mut offenders = Vec::new();
-    for Part { stage, name, patterns } in parts() {
-        let unused = patterns.iter().filter(|pattern| !files.iter().any(|path| matches(pattern, path)));
-        offenders.extend(unused.map(|pattern| format!("{stage} {name}: no file matches {pattern}")));
+    for Part { stage, name, places } in parts() {
+        let unused = places.iter().filter(|place| !files.iter().any(|path| contains(place, path)));
+        offenders.extend(unused.map(|place| format!("{stage} {name}: no file is in {place}")));
         let Some((module, test)) = name.split_once("::") else { continue };
         let path = format!("tests/tests/{stage}/{module}.rs");
         let source = files.contains(&path).then(|| text_of(&path)).flatten().unwrap_or_default();
@@ -76,18 +69,10 @@ fn the_files_of_a_feature_select_its_tests() {
         for path in &sources {
             let belongs = directories.iter().any(|directory| path.starts_with(directory))
                 && words.iter().any(|word| path.contains(word));
-            if belongs && !part.patterns.iter().any(|pattern| matches(pattern, path)) {
+            if belongs && !part.places.iter().any(|place| contains(place, path)) {
                 offenders.push(format!("{name}: {path}"));
             }
         }
     }
     assert_none("add these paths to their parts in tests/parts.txt", &offenders);
-}
-
-#[test]
-fn patterns_mean_the_same_as_in_bash() {
-    let is_match =
-        |path: &str| alternatives("@(a|b/@(c|d))/*e*.rs").iter().any(|pattern| matches(pattern, path));
-    assert!(["a/e.rs", "b/c/x/e/y.rs", "b/d/ee.rs"].into_iter().all(is_match));
-    assert!(!["b/e.rs", "a/x.rs", "a/e.rs.in", "x/a/e.rs"].into_iter().any(is_match));
 }
