@@ -7,7 +7,8 @@ use serde_saphyr::{ser_options, to_string_with_options};
 
 use crate::{Hypercube, HypercubeGrant, HypercubeTopic};
 
-const HEADER: &str = "# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.\n";
+const HEADER: &str =
+    "# Generated from operator/crd by `cargo run -p hcube-crd --example crds`. Do not edit.\n";
 
 /// Returns name and content of each file.
 pub fn files() -> Vec<(&'static str, String)> {

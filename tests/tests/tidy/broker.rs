@@ -56,7 +56,8 @@ fn only_the_peer_imports_components() {
 
 /// The sources of `Replicas`.
 fn replicas() -> Vec<(String, String)> {
-    let own = sources().into_iter().filter(|(path, _)| path.starts_with(&format!("{SOURCES}kernel/replicas")));
+    let own =
+        sources().into_iter().filter(|(path, _)| path.starts_with(&format!("{SOURCES}kernel/replicas")));
     own.map(|(path, source)| (path, product_code(&source))).collect()
 }
 
@@ -64,13 +65,24 @@ fn replicas() -> Vec<(String, String)> {
 fn components_cannot_change_a_field_of_the_replicas() {
     let mut offenders = Vec::new();
     for (path, code) in replicas() {
-        let fields = code.split_once("struct Replicas {").map_or("", |(_, rest)| rest).lines().take_while(|line| *line != "}");
-        let open = fields.filter(|line| ["    pub ", "    pub(crate)"].iter().any(|start| line.starts_with(start)));
+        let fields = code
+            .split_once("struct Replicas {")
+            .map_or("", |(_, rest)| rest)
+            .lines()
+            .take_while(|line| *line != "}");
+        let open =
+            fields.filter(|line| ["    pub ", "    pub(crate)"].iter().any(|start| line.starts_with(start)));
         offenders.extend(open.map(|line| format!("{path}: {}", line.trim())));
-        let signatures = code.split("pub fn ").skip(1).filter_map(|rest| rest.split_once(" {")).map(|(signature, _)| signature);
+        let signatures = code
+            .split("pub fn ")
+            .skip(1)
+            .filter_map(|rest| rest.split_once(" {"))
+            .map(|(signature, _)| signature);
         // The guards have only named functions themselves, and belong to the archive alone.
         let lends = |signature: &&str| {
-            signature.split_once("->").is_some_and(|(_, result)| result.contains("mut ") && !result.contains("RecordGuards"))
+            signature
+                .split_once("->")
+                .is_some_and(|(_, result)| result.contains("mut ") && !result.contains("RecordGuards"))
         };
         offenders.extend(signatures.filter(lends).map(|signature| format!("{path}: {signature}")));
     }
@@ -80,7 +92,8 @@ fn components_cannot_change_a_field_of_the_replicas() {
 #[test]
 fn only_repair_changes_its_findings() {
     let (_, findings) = replicas().into_iter().find(|(path, _)| path.ends_with("/findings.rs")).unwrap();
-    let names: Vec<&str> = findings.split("pub fn ").skip(1).filter_map(|rest| rest.split('(').next()).collect();
+    let names: Vec<&str> =
+        findings.split("pub fn ").skip(1).filter_map(|rest| rest.split('(').next()).collect();
     let mut offenders = Vec::new();
     for (path, source) in sources() {
         if ["kernel", "repair"].iter().all(|owner| !path.starts_with(&format!("{SOURCES}{owner}"))) {
@@ -96,7 +109,8 @@ fn a_silent_return_names_its_case() {
     let mut offenders = Vec::new();
     for (path, source) in rust_sources() {
         let is_product = !path.contains("tests") && !path.ends_with("/fixture.rs");
-        if !is_product || !ASSERTING.iter().any(|name| path.starts_with(&format!("node/crates/{name}/src/"))) {
+        if !is_product || !ASSERTING.iter().any(|name| path.starts_with(&format!("node/crates/{name}/src/")))
+        {
             continue;
         }
         let code = product_code(&source);
@@ -105,9 +119,11 @@ fn a_silent_return_names_its_case() {
         for end in 0..code.len() {
             let is_silent = ["return", "continue", "break"].iter().any(|word| {
                 code[end].ends_with(&format!("else {{ {word} }};"))
-                    || code[end].ends_with("else {") && code[end + 1..].starts_with(&[&format!("{word};"), "};"])
+                    || code[end].ends_with("else {")
+                        && code[end + 1..].starts_with(&[&format!("{word};"), "};"])
             });
-            let start = is_silent.then(|| code[..=end].iter().rposition(|line| line.starts_with("let "))).flatten();
+            let start =
+                is_silent.then(|| code[..=end].iter().rposition(|line| line.starts_with("let "))).flatten();
             if let Some(start) = start.filter(|start| !lines[start - 1].starts_with("//")) {
                 offenders.push(format!("{path}:{}", start + 1));
             }

@@ -33,8 +33,6 @@ fn parts() -> Vec<Part> {
     text.lines().filter(|line| !line.starts_with('#')).filter_map(parse).collect()
 }
 
-
-
 fn contains(place: &str, path: &str) -> bool {
     path.strip_prefix(place).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/']))
 }

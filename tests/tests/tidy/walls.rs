@@ -7,7 +7,8 @@ use crate::modules::imports_by_crate;
 use crate::{assert_none, dependencies_of, members, name_of, root, rust_sources};
 
 /// The folders of the node. Each imports only those with a lower number.
-const NODE_LAYERS: [(&str, u32); 6] = [("peer", 0), ("service", 1), ("http", 2), ("kafka", 2), ("server", 3), ("run", 4)];
+const NODE_LAYERS: [(&str, u32); 6] =
+    [("peer", 0), ("service", 1), ("http", 2), ("kafka", 2), ("server", 3), ("run", 4)];
 
 /// The folders that the packages of a folder may depend on, beside their own. The command contains a peer, and reads resources.
 fn allowed(folder: &str) -> &'static [&'static str] {
@@ -51,7 +52,9 @@ fn protocols_import_the_service_and_the_service_imports_the_peer() {
     let folder = |module: &str| module.split("::").next().unwrap_or_default().to_owned();
     let sources = rust_sources();
     let mut offenders = Vec::new();
-    for (module, imported) in imports_by_crate(&sources)["node"].iter().filter(|(module, _)| !module.is_empty()) {
+    for (module, imported) in
+        imports_by_crate(&sources)["node"].iter().filter(|(module, _)| !module.is_empty())
+    {
         let Some(layer) = layers.get(&*folder(module)) else {
             offenders.push(format!("{module} is in none of the folders"));
             continue;

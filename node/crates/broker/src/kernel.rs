@@ -34,7 +34,7 @@ use hcube_protocol::slot::DecisionTime;
 use hcube_protocol::{Action, Frame, Pulse};
 
 use self::calls::Calls;
-use self::clock::{SYNCHRONIZATION_MS, before_pause};
+use self::clock::{SYNCHRONIZATION_MS, before_pause, wait_start_ms};
 use self::context::Context;
 use self::environment::Environment;
 use self::notice::PeerNotice;
@@ -155,7 +155,7 @@ impl Kernel {
     fn retention_time(&mut self, shard: ShardId) -> Option<DecisionTime> {
         let time_ms = self.replicas.time_ms(&self.env, shard)?;
         if failpoints::is_enabled(Failpoint::OwnClock) {
-            return Some(DecisionTime { now_ms: time_ms, agreed_ms: time_ms, keep_until_ms: 0 });
+            return Some(DecisionTime { now_ms: time_ms, wait_start_ms: time_ms, keep_until_ms: 0 });
         }
         let now_ms = self.env.clocks.steady_ms(self.env.now, shard, time_ms);
         let replica = self.replicas.slots.get(&shard)?;
@@ -166,6 +166,6 @@ impl Kernel {
         let led_ms = self.env.now.mono_ms - replica.leadership.ready_ms;
         let keep_until_ms =
             if led_ms < SYNCHRONIZATION_MS { before_pause(&replica.slot, time_ms) } else { 0 };
-        Some(DecisionTime { now_ms, agreed_ms: time_ms, keep_until_ms })
+        Some(DecisionTime { now_ms, wait_start_ms: wait_start_ms(self.env.now, time_ms), keep_until_ms })
     }
 }

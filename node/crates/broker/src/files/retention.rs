@@ -302,7 +302,7 @@ mod tests {
     fn the_age_limit_deletes_older_chunks() {
         let state = partition(&batches(4).0);
         let start = |now_ms, keep_until_ms| {
-            start_by_age(&state, DecisionTime { now_ms, agreed_ms: now_ms, keep_until_ms }, 500)
+            start_by_age(&state, DecisionTime { now_ms, wait_start_ms: now_ms, keep_until_ms }, 500)
         };
         assert_eq!([1500, 3000, 9500].map(|now_ms| start(now_ms, 0)), [0, 6, 12]);
         assert_eq!([999, 1000].map(|keep_until_ms| start(9500, keep_until_ms)), [12, 0]);

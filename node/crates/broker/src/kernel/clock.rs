@@ -150,6 +150,13 @@ impl Clocks {
     }
 }
 
+/// When a wait begins that must not end early. Clocks that were stuck on their links for seconds make the agreed time that much too
+/// early, until the next ones arrive. So this peer's clock counts instead if it is clearly later, and not wrong by hours.
+pub(crate) fn wait_start_ms(now: Now, agreed_ms: u64) -> u64 {
+    let ahead_ms = now.wall_ms.saturating_sub(agreed_ms);
+    if (2 * DELAY_MS..JUMP_MS.unsigned_abs()).contains(&ahead_ms) { now.wall_ms } else { agreed_ms }
+}
+
 /// The timestamp of the last record before a pause that ended less than [`SYNCHRONIZATION_MS`] ago, or 0. It may be no pause,
 /// but a jump of the clocks.
 pub(crate) fn before_pause(slot: &SlotStateMachine, time_ms: u64) -> u64 {
@@ -183,6 +190,17 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
     const TODAY_MS: u64 = 20_000 * DAY_MS;
+
+    #[test]
+    fn a_wait_does_not_begin_in_the_past_after_clocks_have_arrived_late() {
+        let now = Now { mono_ms: 8_000, wall_ms: TODAY_MS + 8_000 };
+        let mut clocks = Clocks::new(now);
+        let voters = [1, 2, 3].map(NodeId);
+        voters[1..].iter().for_each(|node| clocks.received(now, *node, TODAY_MS));
+        let agreed_ms = clocks.time_ms(now, voters[0], voters.into_iter().map(Some)).unwrap();
+        assert_eq!((agreed_ms, wait_start_ms(now, agreed_ms)), (TODAY_MS, now.wall_ms));
+        assert_eq!(wait_start_ms(Now { wall_ms: TODAY_MS + DAY_MS, ..now }, agreed_ms), agreed_ms);
+    }
 
     #[test]
     fn the_time_settles_ten_minutes_after_a_jump_or_a_new_leadership() {

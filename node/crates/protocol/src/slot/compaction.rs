@@ -19,8 +19,8 @@ const SMALL_AFTER_MS: u64 = 600_000;
 pub struct DecisionTime {
     /// Without recent jumps ahead, and so perhaps as far behind as the clock of this peer.
     pub now_ms: u64,
-    /// The time of most clocks. A wait begins at this one, because the next leader may end it.
-    pub agreed_ms: u64,
+    /// When a wait begins. It is at least the time of most clocks, because the next leader may end the wait.
+    pub wait_start_ms: u64,
     /// Nothing up to this time counts as old, because the clocks may have jumped since.
     pub keep_until_ms: u64,
 }
@@ -76,16 +76,16 @@ impl PartitionState {
         if self.has_values_of_waiting_tombstones() {
             decision.next_horizon = decision.horizon;
         } else if decision.next_horizon > decision.horizon {
-            if decision.since_ms > time.agreed_ms {
+            if decision.since_ms > time.wait_start_ms {
                 // The clocks went back.
-                decision.since_ms = time.agreed_ms;
+                decision.since_ms = time.wait_start_ms;
             } else if !holds_horizon && time.has_passed(decision.since_ms, rules.tombstone_ms) {
                 decision.horizon = decision.next_horizon;
             }
         }
         let candidate = compacted.min(decision.below).saturating_sub(1);
         if decision.next_horizon <= decision.horizon && candidate > decision.horizon {
-            (decision.next_horizon, decision.since_ms) = (candidate, time.agreed_ms);
+            (decision.next_horizon, decision.since_ms) = (candidate, time.wait_start_ms);
         }
         if compacted >= decision.below {
             // No record is replaced by one that may still be aborted.
@@ -157,7 +157,7 @@ mod tests {
     }
 
     fn at(now_ms: u64) -> DecisionTime {
-        DecisionTime { now_ms, agreed_ms: now_ms, keep_until_ms: 0 }
+        DecisionTime { now_ms, wait_start_ms: now_ms, keep_until_ms: 0 }
     }
 
     #[test]
