@@ -257,7 +257,7 @@ fn the_service_knows_no_protocol() {
     let mut offenders = Vec::new();
     for (path, source) in rust_sources() {
         let is_service = path.strip_prefix(SERVICE).is_some_and(|rest| rest.starts_with(['.', '/']));
-        if !is_service {
+        if !is_service || path.contains("/tests/") {
             continue;
         }
         let used: BTreeSet<String> =

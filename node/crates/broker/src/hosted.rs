@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hcube_core::ids::{ShardId, TopicId};
 use hcube_core::topic::{Name, slot_of};
-use hcube_protocol::Action;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::coordinator::{
     BODY_BYTES_MAX, CoordinatorEpoch, CoordinatorInput, CoordinatorOutput, is_local,
 };
 use hcube_protocol::request::{Answer, Error, Request, StoredBatch, TopicRef};
+use hcube_protocol::{Action, PartitionId};
 
 use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;

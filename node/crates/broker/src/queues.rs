@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ConsumerGroupId, ShardId};
-use hcube_protocol::command::{DeliveryOutcome, GroupChange, GroupRules, PartitionId, SlotCommand};
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::{DeliveryOutcome, GroupChange, GroupRules, SlotCommand};
 use hcube_protocol::request::{Answer, Consume, Error, LeasedRun, Request};
 use hcube_protocol::slot::progress::GroupProgress;
 

@@ -10,9 +10,9 @@ pub(crate) mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::ShardId;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Answer, Pull, Request, StartPosition, StoredBatch};
-use hcube_protocol::{Action, ReadError, ReadToken};
+use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
 
 use self::copies::{fetch_error, fetched};
 use self::rules::{PullStep, is_beyond_replica, needs_leader, pull_step, pulled, read_result_step};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use hcube_core::ids::ShardId;
 use hcube_metadata::Meta;
 
-use crate::command::PartitionId;
+use crate::PartitionId;
 pub use crate::request::archiving::{ArchiveCommand, ArchiveOutcome, RoundAnswer, RoundStep, ShardTip};
 use crate::request::{Answer, Error, Request, StoredBatch};
 use crate::slot::{CompactionState, SlotStateMachine};

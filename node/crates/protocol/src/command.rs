@@ -16,6 +16,7 @@ use hcube_core::topic::{Name, read_name};
 use hcube_metadata::LostRange;
 use serde::{Deserialize, Serialize};
 
+use crate::PartitionId;
 use crate::transaction::{TransactionCommand, TransactionMark};
 
 /// Bytes before the record batch in a publish.
@@ -23,9 +24,6 @@ pub const PUBLISH_HEADER_BYTES: usize = 35;
 const PUBLISH_TAG: u8 = 1;
 const BEGIN_TAG: u8 = 10;
 const END_TAG: u8 = 11;
-
-/// A partition of a topic. A deleted and recreated topic has a new ID.
-pub type PartitionId = (TopicId, u16);
 
 /// A change of a slot's state.
 #[derive(Debug, Clone, PartialEq, Eq)]

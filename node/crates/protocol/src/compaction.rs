@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use hcube_log::{SortedFileId, SortedFileMeta};
 
-use crate::command::PartitionId;
+use crate::PartitionId;
 use crate::slot::{AbortedBatches, Chunk};
 
 /// A step of a pass.

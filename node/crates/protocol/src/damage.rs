@@ -12,9 +12,8 @@ use hcube_metadata::history::ShardHistory;
 use serde::{Deserialize, Serialize};
 
 use super::stored_batch::StoredBatch;
-use crate::command::PartitionId;
 use crate::slot::ChunkLocation;
-use crate::{BatchSource, FlushInput};
+use crate::{BatchSource, FlushInput, PartitionId};
 
 /// The unit of a check, in the order of a scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

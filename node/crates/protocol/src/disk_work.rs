@@ -8,7 +8,7 @@ use hcube_core::ids::ShardId;
 use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 use hcube_metadata::Meta;
 
-use crate::command::PartitionId;
+use crate::PartitionId;
 use crate::slot::{AbortedBatches, SlotStateMachine};
 use crate::stored_batch::StoredBatch;
 

@@ -7,14 +7,13 @@ use hcube_consensus::{Fetch, Write};
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 
-use crate::command::PartitionId;
 use crate::compaction::{CompactionStep, StepResult};
 use crate::coordinator::{CoordinatorInput, CoordinatorOutput};
 use crate::disk_work::{Flush, Flushed, ReadError, ReadPlan, ReceiveError};
 use crate::frame::Frame;
 use crate::request::{self, Reply, Request, StoredBatch};
 use crate::watch::{LocalRecords, WatchRequest};
-use crate::{archive, damage};
+use crate::{PartitionId, archive, damage};
 
 /// The time of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -22,7 +22,6 @@ mod stored_batch;
 pub mod transaction;
 mod watch;
 
-pub use command::PartitionId;
 pub use disk_work::{
     BatchSource, Flush, FlushInput, Flushed, ReadError, ReadFilter, ReadPlan, ReceiveError, ShardState,
 };
@@ -32,3 +31,6 @@ pub use merge::MergePolicy;
 pub use observations::{Illness, LinkQuality, LogMark, Observations, ObservedPeer, Pulse, PulseMarks};
 pub use request::{Answer, Error, Reply, Request};
 pub use watch::{LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic};
+
+/// A partition of a topic. A deleted and recreated topic has a new ID.
+pub type PartitionId = (hcube_core::ids::TopicId, u16);

@@ -27,7 +27,8 @@ use hcube_metadata::{Annotations, Change, Changed, GroupEdit, LossChange, Member
 use serde::{Deserialize, Serialize};
 
 use self::archiving::{ArchiveCommand, ArchiveOutcome, RoundAnswer, RoundStep};
-use crate::command::{LostEntries, PartitionId, PreviousRegistration};
+use crate::PartitionId;
+use crate::command::{LostEntries, PreviousRegistration};
 use crate::damage::{DamageReport, LogWitness, RepairOrder};
 use crate::recovery::MetadataStatus;
 use crate::slot::{PartitionEnds, PublisherRegistration, Tally, TimeSpan, TransactionalIdState};

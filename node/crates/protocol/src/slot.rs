@@ -34,7 +34,8 @@ use hcube_log::SortedFileId;
 use hcube_metadata::history::ShardHistory;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{PartitionId, SlotCommand};
+use crate::PartitionId;
+use crate::command::SlotCommand;
 use crate::transaction::TransactionMark;
 
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};

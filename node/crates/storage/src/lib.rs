@@ -26,11 +26,11 @@ use hcube_core::record::{Batch, BatchError, is_sparse, messages_count};
 use hcube_log::disk::{Disk, is_full};
 use hcube_log::sorted::{self, Row, SortedError, SortedWriter};
 use hcube_log::{LogPosition, LogReader, Recovery, SortedFileId, SortedFileMeta};
-use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::command::batch_of;
 use hcube_protocol::damage::{DiskPart, FailedRead};
 use hcube_protocol::request::StoredBatch;
 use hcube_protocol::{
-    BatchSource, Flush, FlushInput, Flushed, ReadError, ReadPlan, ReceiveError, ShardState,
+    BatchSource, Flush, FlushInput, Flushed, PartitionId, ReadError, ReadPlan, ReceiveError, ShardState,
 };
 use parking_lot::{Mutex, MutexGuard};
 

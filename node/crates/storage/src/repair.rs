@@ -8,11 +8,11 @@ use hcube_log::disk::{Disk, is_damage};
 use hcube_log::identity::{DiskIdentity, IdentityError, MemberIdentity};
 use hcube_log::small_file::{self, METADATA_COPY};
 use hcube_log::sorted::{SortedError, SortedFile};
-use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::command::batch_of;
 use hcube_protocol::damage::{CheckedPart, RepairEvent, RepairJob};
 use hcube_protocol::genesis::Invitation;
 use hcube_protocol::request::StoredBatch;
-use hcube_protocol::{BatchSource, FlushInput};
+use hcube_protocol::{BatchSource, FlushInput, PartitionId};
 
 use crate::Storage;
 

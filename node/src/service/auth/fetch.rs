@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{Client, ClientBuilder, Url, redirect};
+use reqwest::{Client, ClientBuilder, StatusCode, Url, redirect};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -143,7 +143,7 @@ fn client(authority: Option<&[u8]>) -> Result<ClientBuilder, FetchError> {
 /// Sends a request and returns the JSON body.
 async fn body(request: reqwest::RequestBuilder) -> Result<Value, FetchError> {
     let mut response = request.send().await?;
-    if response.status() != http::StatusCode::OK {
+    if response.status() != StatusCode::OK {
         return Err(FetchError::Status(response.status().as_u16()));
     }
     let mut body = Vec::new();

@@ -11,9 +11,8 @@ use hcube_core::ids::ShardId;
 use hcube_protocol::archive::{
     ArchiveInput, CaptureOrder, CapturedRecords, CapturedState, PeerResult, RoundAnswer, ShardTip,
 };
-use hcube_protocol::command::PartitionId;
 use hcube_protocol::request::{Answer, Error, StoredBatch};
-use hcube_protocol::{Action, ReadError, ReadToken};
+use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
 
 use crate::kernel::calls::call::CallId;
 use crate::kernel::context::Context;

@@ -8,13 +8,13 @@ use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_log::{SortedFileId, SortedFileMeta};
 use hcube_metadata::settings::CompactionRules;
-use hcube_protocol::Action;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::compaction::{CompactionStep, StepResult};
 use hcube_protocol::request::CompactionStatus;
 use hcube_protocol::slot::{
     AbortedBatches, Chunk, ChunkLocation, CompactionDecision, CompactionMarks, PartitionState,
 };
+use hcube_protocol::{Action, PartitionId};
 
 use super::erasure::Erasure;
 use super::flush::FlushQueue;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 use hcube_protocol::request::{Answer, Error, Request};
 
 use super::snapshots::Snapshots;

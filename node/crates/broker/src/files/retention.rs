@@ -11,10 +11,10 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
-use hcube_protocol::command::{GroupRules, PartitionId, SlotCommand};
+use hcube_protocol::command::{GroupRules, SlotCommand};
 use hcube_protocol::request::{StoredBatch, TopicRef};
 use hcube_protocol::slot::{Chunk, DecisionTime, PartitionState};
-use hcube_protocol::{Action, ReadError, ReadPlan, ReadToken};
+use hcube_protocol::{Action, PartitionId, ReadError, ReadPlan, ReadToken};
 
 use crate::kernel::calls::call::{Blocked, CallId};
 use crate::kernel::context::Context;

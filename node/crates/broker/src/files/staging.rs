@@ -12,7 +12,7 @@ use hcube_consensus::{Envelope, SnapshotData};
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::NodeId;
 use hcube_log::{SortedFileId, SortedFileMeta};
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 use hcube_protocol::slot::{Chunk, CompactionMarks, PartitionState, SlotStateMachine};
 
 /// Size at which a file of received records is completed. A failure loses at most one incomplete file.

@@ -1,7 +1,7 @@
 //! Changes of the local records that no entry of the log causes.
 
 use hcube_core::ids::ShardId;
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 
 use super::context::Context;
 use super::notice::PeerNotice;

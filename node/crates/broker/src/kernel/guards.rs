@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::failpoints::{self, Failpoint};
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::slot::SlotStateMachine;
 
 /// The guards of a slot's leader.

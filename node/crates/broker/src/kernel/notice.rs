@@ -3,7 +3,8 @@
 use hcube_consensus::Envelope;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_log::SortedFileId;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Answer, Error};
 use hcube_protocol::transaction::TransactionAnswer;
 

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{ProducerId, TopicId};
 use hcube_core::record::{Batch, BatchProducer};
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::held::OffsetChanges;
 use hcube_protocol::slot::{Admission, BatchMetadata, ProducerState, SequenceError, SlotStateMachine};
 use hcube_protocol::transaction::{

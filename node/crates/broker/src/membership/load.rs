@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use hcube_core::ids::ShardId;
 use hcube_core::load::Traffic;
 use hcube_metadata::load::{LoadReport, PartitionLoad, SlotLoad};
-use hcube_protocol::Now;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
+use hcube_protocol::{Now, PartitionId};
 
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;

@@ -3,10 +3,9 @@
 use hcube_consensus::Trust;
 use hcube_core::feature;
 use hcube_core::ids::ShardId;
-use hcube_protocol::command::PartitionId;
 use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 use hcube_protocol::slot::{CompactionMarks, PartitionState};
-use hcube_protocol::{Action, ReadError, ReadToken};
+use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
 
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{ShardId, TopicId};
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Pull, StartPosition, TopicRef};
 use hcube_protocol::transaction::Isolation;
-use hcube_protocol::{Action, LocalRecords, Request, RequestId, WatchRequest, WatchedTopic};
+use hcube_protocol::{Action, LocalRecords, PartitionId, Request, RequestId, WatchRequest, WatchedTopic};
 
 use super::probe::probe;
 use crate::kernel::calls::call::Origin;

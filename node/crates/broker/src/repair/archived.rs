@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use hcube_core::ids::ShardId;
 use hcube_log::DamagedEntry;
+use hcube_protocol::PartitionId;
 use hcube_protocol::archive::RoundStep;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::damage::CopiedEntry;
 use hcube_protocol::request::{Answer, Error, Request};
 

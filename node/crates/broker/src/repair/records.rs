@@ -7,10 +7,9 @@ use hcube_core::feature;
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
 use hcube_log::{SortedFileId, SortedFileMeta};
-use hcube_protocol::command::PartitionId;
 use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 use hcube_protocol::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState};
-use hcube_protocol::{Action, ReceiveError};
+use hcube_protocol::{Action, PartitionId, ReceiveError};
 
 use super::archived::fetch_archived;
 use super::copies::combined_batch;

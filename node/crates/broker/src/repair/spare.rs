@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_core::record::Batch;
-use hcube_protocol::command::{PartitionId, SlotCommand};
+use hcube_protocol::PartitionId;
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::damage::LogWitness;
 use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 

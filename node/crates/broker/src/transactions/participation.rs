@@ -11,8 +11,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ProducerId, ShardId};
 use hcube_core::limits::BATCH_RECORDS_MAX;
 use hcube_core::record::Batch;
-use hcube_protocol::command::{PartitionId, SlotCommand};
-use hcube_protocol::held;
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Answer, Error, Request, TransactionalPublish};
 use hcube_protocol::slot::{OpenTransaction, PartitionState};
 use hcube_protocol::transaction::{
@@ -20,6 +19,7 @@ use hcube_protocol::transaction::{
     TransactionEnd, TransactionError, TransactionHead, TransactionMark, TransactionQuery, TransactionRef,
     TransactionalId,
 };
+use hcube_protocol::{PartitionId, held};
 
 use self::reused_sequences::has_used_sequence;
 use super::{CALL_TIMEOUT_MS, check_share};

@@ -7,7 +7,7 @@ use hcube_core::ids::ShardId;
 use hcube_metadata::archive::{ArchiveProblem, ArchiveSettings};
 use serde::{Deserialize, Serialize};
 
-use crate::command::PartitionId;
+use crate::PartitionId;
 
 /// A command of an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

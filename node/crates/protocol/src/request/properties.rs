@@ -7,7 +7,8 @@ use hcube_metadata::{Change, Meta};
 
 use super::archiving::RoundStep;
 use super::{Consume, Pull, Request};
-use crate::command::{GroupChange, PartitionId};
+use crate::PartitionId;
+use crate::command::GroupChange;
 use crate::transaction::{Isolation, TransactionChange, TransactionQuery};
 
 /// Which peer can handle a request.

@@ -9,7 +9,8 @@ use hcube_core::rng::Rng;
 use hcube_log::SortedFileId;
 
 use super::{AbortedList, Chunk, CompactionMarks, SlotStateMachine};
-use crate::command::{LostEntries, PartitionId};
+use crate::PartitionId;
+use crate::command::LostEntries;
 use crate::transaction::ProducerEpoch;
 
 /// The location of all chunks in an archived state. No replica has this file.

@@ -14,7 +14,8 @@ use hcube_metadata::{LossRecord, LostRange, Meta};
 
 use super::open_loss::OpenLoss;
 use super::{Admission, Applied, PartitionState, SlotStateMachine, TransactionRecords};
-use crate::command::{LostEntries, PartitionId, Resumption};
+use crate::PartitionId;
+use crate::command::{LostEntries, Resumption};
 use crate::transaction::{ProducerEpoch, Serial, TransactionHead, TransactionMark, TransactionalId};
 
 const OFFSETS_PER_MS: u64 = 100;

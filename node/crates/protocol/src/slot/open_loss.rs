@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::ids::ProducerId;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{LostEntries, PartitionId};
+use crate::PartitionId;
+use crate::command::LostEntries;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenLoss {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::open_transactions::PartitionTransactions;
 use super::{CompactionState, OpenLoss, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
-use crate::command::PartitionId;
+use crate::PartitionId;
 use crate::stamps::ValidStamps;
 
 const FORMAT: u8 = 4;

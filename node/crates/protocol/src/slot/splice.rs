@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::SlotStateMachine;
 use super::marks::CompactionMarks;
 use super::partition::Chunk;
-use crate::command::PartitionId;
+use crate::PartitionId;
 
 impl SlotStateMachine {
     /// Without a new chunk, the offsets must be the first ones. They begin and end between batches, or in holes.

@@ -77,7 +77,8 @@ mod tests {
     use hcube_log::SortedFileId;
 
     use super::*;
-    use crate::command::{PartitionId, SlotCommand};
+    use crate::PartitionId;
+    use crate::command::SlotCommand;
 
     const PARTITION: PartitionId = (TopicId(1), 0);
     const HOUR_MS: u64 = 3_600_000;

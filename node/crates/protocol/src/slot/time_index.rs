@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::{Chunk, SlotStateMachine};
-use crate::command::PartitionId;
+use crate::PartitionId;
 
 /// Smaller neighbours are combined into one span. A read of this size costs little more than a smaller one.
 const SPAN_BYTES: u64 = 1 << 20;

@@ -10,7 +10,7 @@ use super::aborted::{AbortedList, TransactionRecords};
 use super::open_transactions::{OPEN_BYTES, OpenTransaction, PartitionTransactions, USED_BYTES};
 use super::partition::PartitionState;
 use super::{Applied, SlotStateMachine};
-use crate::command::PartitionId;
+use crate::PartitionId;
 use crate::held::{self, OffsetChanges};
 use crate::transaction::{
     IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,

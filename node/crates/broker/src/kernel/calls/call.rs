@@ -1,12 +1,11 @@
 //! A request in progress at this peer.
 
 use hcube_core::ids::{NodeId, ShardId, Vertex};
-use hcube_protocol::command::PartitionId;
 use hcube_protocol::coordinator::CoordinatorEpoch;
 use hcube_protocol::frame::PublishOrder;
 use hcube_protocol::request::{Error, Request};
 use hcube_protocol::transaction::TransactionAnswer;
-use hcube_protocol::{PublishConnection, RequestId};
+use hcube_protocol::{PartitionId, PublishConnection, RequestId};
 
 /// Why a call cannot be served now.
 #[derive(Debug, Clone, PartialEq, Eq)]

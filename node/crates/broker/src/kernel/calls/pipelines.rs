@@ -10,10 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{NodeId, ShardId};
-use hcube_protocol::ConnectionId;
-use hcube_protocol::command::PartitionId;
 use hcube_protocol::frame::PublishOrder;
 use hcube_protocol::request::Request;
+use hcube_protocol::{ConnectionId, PartitionId};
 
 use super::call::{Call, CallId, CallState};
 

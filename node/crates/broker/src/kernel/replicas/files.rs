@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use hcube_core::ids::ShardId;
 use hcube_log::{SortedFileId, SortedFileMeta};
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 use hcube_protocol::compaction::StepResult;
 use hcube_protocol::merge::FileUsage;
 use hcube_protocol::slot::{Chunk, ChunkLocation, CompactionMarks, TimeSpan};

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use hcube_core::ids::{NodeId, ReplicaId, ShardId};
 use hcube_log::{Entry, EntryLink};
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 use hcube_protocol::damage::DiskPart;
 
 use super::unreadable::UnreadableRun;

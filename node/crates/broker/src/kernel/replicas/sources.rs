@@ -2,10 +2,10 @@
 
 use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
-use hcube_protocol::command::{PartitionId, batch_of};
+use hcube_protocol::command::batch_of;
 use hcube_protocol::request::StoredBatch;
 use hcube_protocol::slot::{Chunk, ChunkLocation};
-use hcube_protocol::{BatchSource, ReadFilter, ReadPlan};
+use hcube_protocol::{BatchSource, PartitionId, ReadFilter, ReadPlan};
 
 use super::Replicas;
 

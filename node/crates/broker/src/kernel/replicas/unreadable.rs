@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use hcube_protocol::command::PartitionId;
+use hcube_protocol::PartitionId;
 use hcube_protocol::damage::DiskPart;
 use hcube_protocol::slot::SlotStateMachine;
 

@@ -3,7 +3,7 @@
 use hcube_core::ids::NodeId;
 use hcube_core::setting_names::COMPACTED;
 use hcube_protocol::LocalRecords::{AtEnd, Available, Unknown};
-use hcube_protocol::{Answer, Event, ProbeMode, ReadBounds};
+use hcube_protocol::{Answer, Event, ProbeMode, ReadBounds, WatchedPartition};
 
 use super::*;
 use crate::peer::tests::{TestCluster, batch, publish};
