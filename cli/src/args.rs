@@ -577,7 +577,7 @@ mod tests {
             "hcube acl create --allow-principal a --topic t --operation read --allow-host 10.0.0.1",
             "hcube quota set token:ci",
             "hcube quota set --topics 5",
-            "hcube quota alter --name user=a --add producer_byte_rate=1",
+            "hcube quota alter --name user=a --add producer_byte_rate=fast",
             "hcube quota alter --name user=a --add consumer_byte_rate=1",
             "hcube verify --scale 8..3",
             "hcube verify --scale 0..3",
