@@ -578,7 +578,7 @@ mod tests {
             "hcube quota set token:ci",
             "hcube quota set --topics 5",
             "hcube quota alter --name user=a --add producer_byte_rate=fast",
-            "hcube quota alter --name user=a --add consumer_byte_rate=1",
+            "hcube quota alter --name user=a --add consumer_byte_rate=fast",
             "hcube verify --scale 8..3",
             "hcube verify --scale 0..3",
             "hcube verify --peers 2 --duration 1s",

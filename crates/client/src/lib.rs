@@ -7,8 +7,8 @@
 //! - [`Admin`] is a client of the administration port.
 //!
 //! ```no_run
-//! use crate::api::messages::Start;
-//! use crate::api::topics::CreateTopic;
+//! use hcube_client::api::messages::Start;
+//! use hcube_client::api::topics::CreateTopic;
 //! use hcube_client::{Client, Name, Record};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Compares the text with a golden file, or writes the file if `HCUBE_BLESS` is set.
 fn golden(name: &str, rendered: &str) {
-    let directory = if name.ends_with(".json") { "../../docs" } else { "tests/golden" };
+    let directory = if name.ends_with(".json") { "../../../docs" } else { "tests/golden" };
     let path = Path::new(directory).join(name);
     if std::env::var_os("HCUBE_BLESS").is_some() {
         std::fs::write(&path, rendered).unwrap();
