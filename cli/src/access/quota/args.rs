@@ -175,6 +175,9 @@ fn parse_number(text: &str) -> Result<Limit<u32>, String> {
 }
 
 fn parse_size(text: &str) -> Result<Limit<u64>, String> {
+    if text.trim() == "0" {
+        return Err("must be greater than 0; `none` removes the limit".to_owned());
+    }
     (text != "none").then(|| parse_bytes(text)).transpose()
 }
 
@@ -195,5 +198,5 @@ fn parse_entity(text: &str) -> Result<String, String> {
 
 fn parse_kind(text: &str) -> Result<String, String> {
     let reason = "quotas belong to authenticated clients, not to client IDs; name a tenant such as token:NAME or User:NAME, or use --default alone";
-    (text == "user").then(|| text.to_owned()).ok_or_else(|| reason.to_owned())
+    ["user", "users"].contains(&text).then(|| text.to_owned()).ok_or_else(|| reason.to_owned())
 }
