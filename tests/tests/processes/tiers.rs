@@ -133,7 +133,7 @@ fn a_part_that_has_passed_waits_for_its_next_change() {
             echo "Summary [ 1s] 3 tests run"; false
         }"#;
     machine.ok(&format!("echo '{stages}' >>tests/stages.sh; commit; git branch origin/main"));
-    machine.ok("for file in node/console/a docs/servers.md node/crates/log/a; do install -D /dev/null $file; done; commit");
+    machine.ok("for file in node/console/a docs/servers.md cli/crates/common/src/scrub/a; do install -D /dev/null $file; done; commit");
     assert_eq!(
         machine.after("tests/run --stage processes -- damage::a"),
         "console all, processes servers::, processes damage::"
