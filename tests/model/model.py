@@ -163,6 +163,7 @@ class Topic:
         """The committed messages, numbered from 0. Each group continues with its oldest unfinished message."""
         copy = Topic(self.partitions, self.is_compacted, shared_partitions=self.shared_partitions, partitioner=self.partitioner)
         copy.settings = dict(self.settings)
+        copy.factor = self.factor
         copy.groups = {name: Group(dict(group.settings)) for name, group in self.groups.items()}
         for partition in range(self.partitions):
             finished = set(self.groups)
