@@ -157,12 +157,12 @@ pub(crate) fn wait_start_ms(now: Now, agreed_ms: u64) -> u64 {
     if (2 * DELAY_MS..JUMP_MS.unsigned_abs()).contains(&ahead_ms) { now.wall_ms } else { agreed_ms }
 }
 
-/// The timestamp of the last record before a pause that ended less than [`SYNCHRONIZATION_MS`] ago, or 0. It may be no pause,
-/// but a jump of the clocks.
+/// A time near the end of a pause that ended less than [`SYNCHRONIZATION_MS`] ago, or 0. It may be no pause, but a jump of the
+/// clocks. The last record is before this time, and so is a wait that began after that record.
 pub(crate) fn before_pause(slot: &SlotStateMachine, time_ms: u64) -> u64 {
     let synchronized_ms = time_ms.saturating_sub(SYNCHRONIZATION_MS);
     let last_ms = slot.last_timestamp_before(synchronized_ms);
-    if synchronized_ms - last_ms > TOLERANCE_MS.unsigned_abs() { last_ms } else { 0 }
+    if last_ms > 0 && synchronized_ms - last_ms > TOLERANCE_MS.unsigned_abs() { synchronized_ms } else { 0 }
 }
 
 fn offset_ms(now: Now, wall_ms: u64) -> i64 {
@@ -286,7 +286,7 @@ mod tests {
                 &SlotCommand::Publish { partition, base_offset: offset, timestamp_ms, batch, mark: None },
             );
         }
-        assert_eq!(before_pause(&slot, TODAY_MS + DAY_MS + MINUTE_MS), TODAY_MS + MINUTE_MS);
+        assert_eq!(before_pause(&slot, TODAY_MS + DAY_MS + MINUTE_MS), TODAY_MS + DAY_MS - 9 * MINUTE_MS);
         assert_eq!(before_pause(&slot, TODAY_MS + DAY_MS + 10 * MINUTE_MS), 0);
         assert_eq!(before_pause(&slot, TODAY_MS + 10 * MINUTE_MS), 0);
     }
