@@ -121,6 +121,12 @@ impl LogMarks {
         }
     }
 
+    /// Whether a pulse is the first to show that its sender lacks this run. It then gets one at once, and not with the next beat: until it
+    /// has stored the run, it cannot notice a snapshot from before the start.
+    pub fn needs_reply(&self, from: NodeId, marks: PulseMarks) -> bool {
+        self.heard.get(&from) != Some(&marks.yours) && marks.yours.is_none_or(|seen| seen.run != self.run().id)
+    }
+
     /// Handles a pulse. Returns whether it shows that the disk went back.
     pub fn received(&mut self, from: NodeId, marks: PulseMarks) -> bool {
         self.heard.insert(from, marks.yours);
@@ -222,12 +228,13 @@ impl LogMarks {
         self.syncing = self.syncing.map(|known| known.or(Some(number)));
     }
 
-    /// Writes with entries are synced.
-    pub fn written(&mut self, number: u64, entries: &[LogPosition]) {
-        self.syncing.take_if(|known| known.is_some_and(|known| known <= number));
+    /// Writes with entries are synced. Returns whether the note that the marks have waited for is now durable.
+    pub fn written(&mut self, number: u64, entries: &[LogPosition]) -> bool {
+        let synced = self.syncing.take_if(|known| known.is_some_and(|known| known <= number));
         if let Some(last) = entries.last() {
             self.position = SegmentPosition { segment: last.segment, offset: last.offset };
         }
+        synced.is_some()
     }
 }
 

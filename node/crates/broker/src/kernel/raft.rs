@@ -37,7 +37,9 @@ impl Kernel {
 
     pub fn written(&mut self, number: u64, positions: Vec<LogPosition>) {
         self.env.vitals.disk.finished(self.env.now.mono_ms, number);
-        self.replicas.marks.written(number, &positions);
+        if self.replicas.marks.written(number, &positions) {
+            self.send_pulses(None);
+        }
         let messages = self.replicas.shards.persisted(number, positions);
         self.send_raft(messages);
     }
@@ -138,8 +140,12 @@ impl Kernel {
     }
 
     pub fn marks_received(&mut self, from: NodeId, marks: PulseMarks) {
+        let needs_reply = self.replicas.marks.needs_reply(from, marks);
         if self.replicas.marks.received(from, marks) {
             self.went_back();
+        }
+        if needs_reply {
+            self.send_pulses(Some(from));
         }
         self.replicas.marks.review_start(self.env.ticks, || self.env.mates());
     }

@@ -55,3 +55,21 @@ fn a_run_that_the_note_lacks_is_noticed_once() {
     assert!(!exchange(&mut restored, &mut witness));
     assert_eq!(witness.for_node(ONE).yours.map(|mark| mark.run), Some(3));
 }
+
+#[test]
+fn a_witness_stores_a_new_run_without_waiting_for_a_beat() {
+    let (mut witness, _) = start(None, 0, 9);
+    let (mut first, note) = start(None, 100, 1);
+    exchange(&mut first, &mut witness);
+
+    // The pulses with which the link opens.
+    let (mut second, _) = start(note, 100, 2);
+    witness.received(ONE, second.for_node(OTHER));
+    assert!(second.needs_reply(OTHER, witness.for_node(ONE)));
+    second.received(OTHER, witness.for_node(ONE));
+    assert!(!second.needs_reply(OTHER, witness.for_node(ONE)), "the replies would never end");
+
+    witness.received(ONE, second.for_node(OTHER));
+    assert_eq!(witness.for_node(ONE).yours.map(|mark| mark.run), Some(2));
+    assert!(!second.needs_reply(OTHER, witness.for_node(ONE)));
+}
