@@ -255,11 +255,15 @@ pub enum Failpoint {
     LateHoldAccepted,
     /// A participant ignores the stamp of a batch.
     LateBatchAccepted,
+    /// After a tentative start, any connection may add batches with old stamps.
+    TentativeStartShared,
+    /// After a tentative start, a batch with a used sequence counts as a duplicate.
+    TentativeBatchNotCompared,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 124] = [
+    pub const ALL: [Self; 126] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -384,6 +388,8 @@ impl Failpoint {
         Self::LateOffsetsAccepted,
         Self::LateHoldAccepted,
         Self::LateBatchAccepted,
+        Self::TentativeStartShared,
+        Self::TentativeBatchNotCompared,
     ];
 }
 

@@ -395,6 +395,12 @@ impl Batch {
         &self.bytes
     }
 
+    /// The checksum in the header. It covers the producer and the records.
+    #[must_use]
+    pub fn checksum(&self) -> u32 {
+        u32::from_le_bytes([self.bytes[8], self.bytes[9], self.bytes[10], self.bytes[11]])
+    }
+
     /// Number of offsets that the batch covers, at least 1. Each has a record, unless the batch [is sparse](Self::is_sparse).
     #[must_use]
     pub fn records_count(&self) -> u32 {

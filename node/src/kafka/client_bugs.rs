@@ -24,6 +24,13 @@ pub(super) fn may_overtake_failed_batch(connection: &ConnectionState) -> bool {
     is_librdkafka(connection)
 }
 
+/// Whether a temporary error for a batch may block the client. librdkafka, in all versions up to 2.16.
+///
+/// If the error arrives during an abort, it queues the batch again after its purge, and waits for it until the transaction times out.
+pub(super) fn may_hang_in_abort(connection: &ConnectionState) -> bool {
+    is_librdkafka(connection)
+}
+
 /// Whether a request for a transaction may come from KafkaJS, up to 2.2.4. It has no name, and knows only version 1 of these requests.
 ///
 /// It repeats neither an end nor `AddOffsetsToTxn` after a temporary error, and offsets only after `UNKNOWN_TOPIC_OR_PARTITION`.
@@ -64,6 +71,12 @@ mod tests {
             names.map(|name| may_overtake_failed_batch(&connection(name))),
             [true, true, false, false]
         );
+    }
+
+    #[test]
+    fn only_librdkafka_may_hang_in_an_abort() {
+        let names = ["confluent-kafka-python/2.16", "apache-kafka-java/3.9.1"];
+        assert_eq!(names.map(|name| may_hang_in_abort(&connection(name))), [true, false]);
     }
 
     #[test]

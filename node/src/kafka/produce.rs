@@ -225,6 +225,7 @@ impl ProducerConnection {
             let content = (topic.id, partition, producer.sequence);
             let stamping = self.transactions.stamp(broker, transaction, RequestLane::Batches, content)?;
             transaction.stamp = Some(stamping.stamp);
+            transaction.connection = self.transactions.tentative_connection();
             Some(stamping)
         });
         let batch = validate(broker, &topic.name, settings, producer, sent).await?;

@@ -244,7 +244,7 @@ impl SlotCommand {
             Self::Publish { partition, base_offset, timestamp_ms, batch, mark } => {
                 if let Some(mark) = mark {
                     let encoded = postcard::to_extend(mark, Vec::new()).expect("marks can be encoded");
-                    out.u8(if matches!(**mark, TransactionMark::Begin(_)) { BEGIN_TAG } else { END_TAG });
+                    out.u8(if matches!(**mark, TransactionMark::End { .. }) { END_TAG } else { BEGIN_TAG });
                     out.u32(length_u32(encoded.len()));
                     out.extend_from_slice(&encoded);
                 }

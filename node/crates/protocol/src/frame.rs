@@ -116,8 +116,9 @@ enum Section {
     Witness(Box<WitnessDetails>),
     Recovery(RecoveryReport),
     LeastLog((u64, u64)),
-    /// From [`feature::STAMPS`] on.
+    /// This and the next one exist from [`feature::STAMPS`] on.
     Stamp(u64),
+    Connection(u64),
 }
 
 impl Section {
@@ -234,6 +235,7 @@ impl Frame {
             }
             if let Request::PublishInTransaction(publish) = request {
                 sections.extend(publish.transaction.stamp.map(Section::Stamp));
+                sections.extend(publish.transaction.connection.map(Section::Connection));
             }
         } else if let Self::Response(ForwardedResponse { result: Ok(answer), .. }) = self {
             sections.extend(Section::of_answer(answer));
@@ -255,6 +257,10 @@ impl Frame {
                 Section::Stamp(stamp),
                 Self::Request(ForwardedRequest { request: Request::PublishInTransaction(publish), .. }),
             ) => publish.transaction.stamp = Some(stamp),
+            (
+                Section::Connection(connection),
+                Self::Request(ForwardedRequest { request: Request::PublishInTransaction(publish), .. }),
+            ) => publish.transaction.connection = Some(connection),
             (section, Self::Response(ForwardedResponse { result: Ok(answer), .. })) => {
                 section.add_to(answer).ok_or(DecodeError::Invalid("section of an answer"))?
             }

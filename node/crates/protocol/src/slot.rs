@@ -227,6 +227,9 @@ impl SlotStateMachine {
         match command {
             SlotCommand::Publish { partition, mark, .. } => match mark.as_deref() {
                 Some(TransactionMark::Begin(head)) => (self.opening_bytes(*partition, head), 0),
+                Some(TransactionMark::BeginTentatively(head, _)) => {
+                    (self.opening_bytes(*partition, head) + open_transactions::TENTATIVE_BYTES, 0)
+                }
                 _ => (0, 0),
             },
             SlotCommand::Transaction(command) => (self.transaction_bytes(command), 0),

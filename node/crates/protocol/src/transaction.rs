@@ -205,6 +205,20 @@ pub struct TransactionRef {
     /// In the older protocol, from [`hcube_core::feature::STAMPS`] on. It is a section of the frame.
     #[serde(skip)]
     pub stamp: Option<u64>,
+    /// A random number of the connection, if a batch with an old stamp may begin the transaction [tentatively](TentativeStart). Also a section.
+    #[serde(skip)]
+    pub connection: Option<u64>,
+}
+
+/// A transaction whose first batch in a partition had an old stamp, and may thus be a late one of an aborted transaction.
+///
+/// The client has then given its sequence to another batch, which must not count as a duplicate. From [`hcube_core::feature::STAMPS`] on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TentativeStart {
+    /// That of the first batch. Only its batches need no valid stamp.
+    pub connection: u64,
+    /// Of the last batches, as many as are deduplicated.
+    pub checksums: Vec<u32>,
 }
 
 /// The outcome of a transaction, for one participant.
@@ -233,6 +247,15 @@ pub enum TransactionMark {
         id: TransactionalId,
         commits: bool,
     },
+    /// With the connection of a [`TentativeStart`].
+    BeginTentatively(TransactionHead, u64),
+}
+
+impl TransactionMark {
+    /// The connection of a [`TentativeStart`].
+    pub fn tentative_connection(&self) -> Option<u64> {
+        if let Self::BeginTentatively(_, connection) = self { Some(*connection) } else { None }
+    }
 }
 
 /// A command without an offset. Times are in milliseconds since 1970.

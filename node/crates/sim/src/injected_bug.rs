@@ -82,6 +82,8 @@ impl InjectedBug {
                     | F::LateOffsetsAccepted
                     | F::LateHoldAccepted
                     | F::LateBatchAccepted
+                    | F::TentativeStartShared
+                    | F::TentativeBatchNotCompared
                     | F::TimeoutKeepsEpoch
                     | F::PreviousProducerForgotten
                     | F::CommitDuringPause

@@ -25,6 +25,8 @@ pub(in crate::kafka) struct ConnectionTransactions {
     /// Those of all connections.
     known: Arc<Mutex<KnownStamps>>,
     state: Arc<ConnectionState>,
+    /// Random.
+    number: u64,
 }
 
 #[derive(Debug, Default)]
@@ -85,7 +87,12 @@ impl Stamping {
 impl ConnectionTransactions {
     pub fn new(before: &KnownStamps, known: &Arc<Mutex<KnownStamps>>, state: &Arc<ConnectionState>) -> Self {
         let own = Remembered { stamps: ConnectionStamps::new(before), ..Remembered::default() };
-        Self { own: Arc::new(Mutex::new(own)), known: Arc::clone(known), state: Arc::clone(state) }
+        Self {
+            own: Arc::new(Mutex::new(own)),
+            known: Arc::clone(known),
+            state: Arc::clone(state),
+            number: rand::random(),
+        }
     }
 
     /// The transaction that a request names. A negative number or epoch becomes one that no producer has.
@@ -111,7 +118,7 @@ impl ConnectionTransactions {
                 }
             }
         }
-        Ok(TransactionRef { id, producer, joins, stamp: None })
+        Ok(TransactionRef { id, producer, joins, stamp: None, connection: None })
     }
 
     /// Stamps a request that has arrived. `None` with KIP-890, and before all peers know stamps.
@@ -127,6 +134,11 @@ impl ConnectionTransactions {
             let key = StampKey::new(transaction.id.slot(meta.slots), transaction.producer, lane, content);
             Stamping { stamp: self.own.lock().stamps.arrived(key), key, connection: self.clone() }
         })
+    }
+
+    /// For [`TransactionRef::connection`]. Other clients get an error for an old stamp, which never costs them a transaction.
+    pub fn tentative_connection(&self) -> Option<u64> {
+        client_bugs::may_hang_in_abort(&self.state).then_some(self.number)
     }
 
     /// See [`client_bugs::may_not_repeat`].

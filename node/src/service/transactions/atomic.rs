@@ -106,7 +106,7 @@ pub(crate) async fn publish_atomically(
         ack.duplicate = true;
         return Ok(ack);
     };
-    let transaction = TransactionRef { id, producer, joins: true, stamp: None };
+    let transaction = TransactionRef { id, producer, joins: true, stamp: None, connection: None };
     let mut unfinished = Unfinished(broker, Some(&transaction));
     ack.acks = append(broker, &transaction, partitions).await.map_err(before_commit)?;
     match broker.transact(&transaction.id, decision(producer, true)).await {

@@ -124,7 +124,8 @@ impl LogMarks {
     /// Whether a pulse is the first to show that its sender lacks this run. It then gets one at once, and not with the next beat: until it
     /// has stored the run, it cannot notice a snapshot from before the start.
     pub fn needs_reply(&self, from: NodeId, marks: PulseMarks) -> bool {
-        self.heard.get(&from) != Some(&marks.yours) && marks.yours.is_none_or(|seen| seen.run != self.run().id)
+        self.heard.get(&from) != Some(&marks.yours)
+            && marks.yours.is_none_or(|seen| seen.run != self.run().id)
     }
 
     /// Handles a pulse. Returns whether it shows that the disk went back.

@@ -46,6 +46,8 @@ pub struct JoinedTransaction {
     pub writer: ProducerId,
     /// The offset of its first batch. `None` if they are held.
     pub first_offset: Option<u64>,
+    /// The connection that has begun it [tentatively](hcube_protocol::transaction::TentativeStart).
+    pub tentative: Option<u64>,
 }
 
 impl JoinedTransaction {
@@ -53,7 +55,7 @@ impl JoinedTransaction {
     fn new(head: &TransactionHead, first_batch: Option<(ProducerId, u64)>) -> Self {
         let (writer, first_offset) = first_batch.unzip();
         let writer = writer.unwrap_or(ProducerId::NONE);
-        Self { serial: head.serial, producer: head.producer, writer, first_offset }
+        Self { serial: head.serial, producer: head.producer, writer, first_offset, tentative: None }
     }
 }
 
@@ -150,10 +152,9 @@ impl Proposals {
             return *pending;
         }
         let open = slot.partition(partition)?.open_transactions().iter().find(|open| open.head.id == *id)?;
-        Some(JoinedTransaction::new(
-            &open.head,
-            open.records.map(|records| (records.producer, records.first)),
-        ))
+        let first_batch = open.records.map(|records| (records.producer, records.first));
+        let tentative = open.tentative.as_ref().map(|start| start.connection);
+        Some(JoinedTransaction { tentative, ..JoinedTransaction::new(&open.head, first_batch) })
     }
 
     /// The log index of the last pending command that begins or ends a transaction in a partition, or holds its records.
@@ -246,8 +247,12 @@ impl Proposals {
                     self.offset_changes.insert(index, (*partition, OffsetChanges::of(batch)));
                 }
                 match mark.as_deref() {
-                    Some(TransactionMark::Begin(head)) => {
-                        let open = JoinedTransaction::new(head, Some((batch.producer().id, *base_offset)));
+                    Some(
+                        mark @ (TransactionMark::Begin(head) | TransactionMark::BeginTentatively(head, _)),
+                    ) => {
+                        let mut open =
+                            JoinedTransaction::new(head, Some((batch.producer().id, *base_offset)));
+                        open.tentative = mark.tentative_connection();
                         self.change_transaction(index, *partition, &head.id, Some(open));
                     }
                     Some(TransactionMark::End { id, .. }) => {

@@ -72,6 +72,8 @@ pub(crate) enum Joining {
     /// Yes, to this open transaction or to none.
     Member(Option<Serial>),
     Begins(TransactionHead),
+    /// The same with an old stamp, and with its connection.
+    BeginsTentatively(TransactionHead, u64),
     /// The coordinator has to be asked.
     Unknown,
 }
@@ -143,7 +145,8 @@ impl Participation {
             _ => Joining::Member(None),
         };
         // Replicas would add it to the transaction that its producer has open.
-        let is_outside = matches!(joining, Joining::Member(None) | Joining::Begins(_));
+        let is_outside =
+            matches!(joining, Joining::Member(None) | Joining::Begins(_) | Joining::BeginsTentatively(..));
         if is_outside && replica.leadership.proposals.has_transaction(&replica.slot, partition, writer) {
             return refused(TransactionError::InvalidState);
         }
@@ -179,7 +182,9 @@ impl Participation {
             Some((_, Some(valid)))
                 if stamp < valid && !failpoints::is_enabled(Failpoint::LateBatchAccepted) =>
             {
-                refused(TransactionError::OldStamp(valid))
+                let tentative =
+                    join_tentatively(&cx.replicas.slots()[&shard], partition, transaction, joining);
+                tentative.map_or_else(|| refused(TransactionError::OldStamp(valid)), Ok)
             }
             Some(_) => Ok(joining),
         }
@@ -249,6 +254,7 @@ impl Participation {
         let head = match self.joining(cx, shard, partition, transaction, ProducerId::NONE)? {
             Joining::Member(Some(serial)) => TransactionHead { id: id.clone(), serial, producer: *producer },
             Joining::Begins(head) => head,
+            Joining::BeginsTentatively(..) => unreachable!("held records have a valid stamp"),
             Joining::Member(None) | Joining::Unknown => return Ok(None),
         };
         if batch.is_kafka() || batch.bytes().len() > HELD_BYTES_MAX || batch.check_records().is_err() {
@@ -281,7 +287,7 @@ impl Participation {
             unreachable!("only batches in a slot join")
         };
         let participant = Participant { partition: (publish.topic.id, publish.partition), slot };
-        let TransactionRef { id, producer, joins, stamp } = publish.transaction.clone();
+        let TransactionRef { id, producer, joins, stamp, .. } = publish.transaction.clone();
         let key = (shard, participant.partition, id.clone());
         let request = if joins {
             Request::Transact {
@@ -393,18 +399,34 @@ impl Participation {
         if let LeaderStep::Publish { command, batch, .. } = &mut step
             && let SlotCommand::Publish { partition, mark, .. } = command
         {
-            match self.admit_to_transaction(cx, shard, call, *partition, batch)? {
-                Joining::Member(_) => {}
-                Joining::Begins(head) => {
-                    let id = head.id.clone();
-                    *mark = Some(Box::new(TransactionMark::Begin(head)));
-                    check_share(cx, shard, &id, command)?;
+            let (id, beginning) = match self.admit_to_transaction(cx, shard, call, *partition, batch)? {
+                Joining::Member(_) => return Ok(Some(step)),
+                Joining::Begins(head) => (head.id.clone(), TransactionMark::Begin(head)),
+                Joining::BeginsTentatively(head, connection) => {
+                    (head.id.clone(), TransactionMark::BeginTentatively(head, connection))
                 }
                 Joining::Unknown => return Ok(None),
-            }
+            };
+            *mark = Some(Box::new(beginning));
+            check_share(cx, shard, &id, command)?;
         }
         Ok(Some(step))
     }
+}
+
+/// What becomes of a batch with an old stamp. It may begin its transaction, or follow the batch of its connection that has done so.
+fn join_tentatively(
+    replica: &SlotReplica,
+    partition: PartitionId,
+    transaction: &TransactionRef,
+    joining: Joining,
+) -> Option<Joining> {
+    let connection = transaction.connection?;
+    if let Joining::Begins(head) = joining {
+        return Some(Joining::BeginsTentatively(head, connection));
+    }
+    let first = replica.leadership.proposals.joined(&replica.slot, partition, &transaction.id)?.tentative?;
+    (first == connection || failpoints::is_enabled(Failpoint::TentativeStartShared)).then_some(joining)
 }
 
 fn open_transaction<'c>(

@@ -173,7 +173,7 @@ impl OpenLoss {
     ) -> Option<TransactionMark> {
         let producer = batch.producer().id;
         match mark {
-            Some(TransactionMark::Begin(head)) => {
+            Some(TransactionMark::Begin(head) | TransactionMark::BeginTentatively(head, _)) => {
                 let earlier = partition
                     .open_transactions()
                     .iter()

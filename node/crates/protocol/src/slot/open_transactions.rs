@@ -1,15 +1,18 @@
 //! The transactions that are open in a partition, and where the committed records end among them.
 
 use bytes::Bytes;
+use hcube_core::limits::DEDUPLICATION_BATCHES;
 use hcube_core::record::Batch;
 use serde::{Deserialize, Serialize};
 
 use super::aborted::{AbortedList, TransactionRecords};
-use crate::transaction::{TransactionHead, TransactionalId};
+use crate::transaction::{TentativeStart, TransactionHead, TransactionalId};
 
 /// Maximum size in the encoded state: of a partition's transactions, and of an open one without its ID and its held batches.
 pub(super) const USED_BYTES: usize = 130;
 pub(super) const OPEN_BYTES: usize = 120;
+/// What a tentative start adds to that.
+pub(super) const TENTATIVE_BYTES: usize = 70;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenTransaction {
@@ -21,6 +24,9 @@ pub struct OpenTransaction {
     pub held: Vec<Bytes>,
     /// [`PartitionTransactions::settled_end`] among the records before its first one.
     pub(super) settled_before: u64,
+    /// A section of the snapshot.
+    #[serde(skip)]
+    pub tentative: Option<TentativeStart>,
 }
 
 /// A partition has this from its first transaction on.
@@ -35,7 +41,8 @@ pub struct PartitionTransactions {
 
 impl OpenTransaction {
     pub fn state_bytes(&self) -> usize {
-        OPEN_BYTES + self.head.id.bytes() + self.held.iter().map(|batch| 4 + batch.len()).sum::<usize>()
+        let held: usize = self.held.iter().map(|batch| 4 + batch.len()).sum();
+        OPEN_BYTES + self.head.id.bytes() + held + self.tentative.as_ref().map_or(0, |_| TENTATIVE_BYTES)
     }
 }
 
@@ -49,23 +56,29 @@ impl PartitionTransactions {
         head: &TransactionHead,
         since_ms: u64,
         records: Option<TransactionRecords>,
-    ) {
+    ) -> &mut OpenTransaction {
         assert!(self.open.iter().all(|open| open.head.id != head.id), "two open transactions of one ID");
         let settled_before = self.settled_end;
-        self.open.push(OpenTransaction {
+        self.open.push_mut(OpenTransaction {
             head: head.clone(),
             since_ms,
             records,
             held: Vec::new(),
             settled_before,
-        });
+            tentative: None,
+        })
     }
 
     /// Adds a batch that ends at this offset.
     pub(super) fn add(&mut self, batch: &Batch, end: u64) {
         let producer = batch.producer().id;
-        let mut open = self.open.iter_mut().filter_map(|open| open.records.as_mut());
-        if let Some(records) = open.find(|records| records.producer == producer) {
+        let mut open =
+            self.open.iter_mut().filter_map(|open| Some((open.records.as_mut()?, &mut open.tentative)));
+        if let Some((records, tentative)) = open.find(|(records, _)| records.producer == producer) {
+            if let Some(TentativeStart { checksums, .. }) = tentative {
+                checksums.insert(0, batch.checksum());
+                checksums.truncate(DEDUPLICATION_BATCHES);
+            }
             records.end = end;
             records.count += u64::from(batch.records_count());
             records.bytes += batch.bytes().len() as u64;

@@ -17,6 +17,7 @@ use super::open_transactions::PartitionTransactions;
 use super::{CompactionState, OpenLoss, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::PartitionId;
 use crate::stamps::ValidStamps;
+use crate::transaction::TentativeStart;
 
 const FORMAT: u8 = 4;
 /// Written only if there is a correction, and thus only from [`hcube_core::feature::TIME_CORRECTIONS`] on.
@@ -41,6 +42,8 @@ enum Section {
     Loss(OpenLoss),
     /// Behind the IDs, and in their order. From [`hcube_core::feature::STAMPS`] on.
     Stamps(Vec<ValidStamps>),
+    /// Behind the partition's transactions, with the place among the open ones. From [`hcube_core::feature::STAMPS`] on.
+    Tentative(PartitionId, usize, TentativeStart),
 }
 
 impl SlotStateMachine {
@@ -63,6 +66,10 @@ impl SlotStateMachine {
             let times =
                 state.groups().filter_map(|(group, progress)| Some((group, progress.failure_times()?)));
             sections.extend(times.map(|(group, times)| Section::FailureTimes(id, group, times)));
+            let open = state.open_transactions().iter().enumerate();
+            sections.extend(
+                open.filter_map(|(at, open)| Some(Section::Tentative(id, at, open.tentative.clone()?))),
+            );
         }
         if !self.transactional_ids.is_empty() {
             sections.push(Section::TransactionalIds(self.transactional_ids.clone()));
@@ -133,6 +140,11 @@ impl SlotStateMachine {
                 }
                 Section::TransactionalIds(ids) => slot.transactional_ids = ids,
                 Section::Stamps(stamps) => slot.transactional_ids.set_stamps(stamps),
+                Section::Tentative(id, at, start) => {
+                    let transactions =
+                        slot.partitions.get_mut(&id).and_then(PartitionState::transactions_mut);
+                    transactions.and_then(|all| all.open.get_mut(at)).ok_or(unknown)?.tentative = Some(start);
+                }
                 Section::History(history) => slot.history = history,
                 Section::Loss(loss) => slot.loss = Some(loss),
             }

@@ -13,7 +13,8 @@ use super::{Applied, SlotStateMachine};
 use crate::PartitionId;
 use crate::held::{self, OffsetChanges};
 use crate::transaction::{
-    IsolatedEnds, Isolation, Serial, TransactionCommand, TransactionHead, TransactionMark, TransactionalId,
+    IsolatedEnds, Isolation, Serial, TentativeStart, TransactionCommand, TransactionHead, TransactionMark,
+    TransactionalId,
 };
 
 impl PartitionState {
@@ -72,11 +73,14 @@ impl PartitionState {
         mark: Option<&TransactionMark>,
     ) {
         let first = self.next_offset();
-        if let Some(TransactionMark::Begin(head)) = mark {
+        if let Some(mark @ (TransactionMark::Begin(head) | TransactionMark::BeginTentatively(head, _))) = mark
+        {
             let producer = batch.producer().id;
             assert_ne!(producer, ProducerId::NONE, "a transaction without a producer");
             let records = TransactionRecords { producer, first, end: first, count: 0, bytes: 0 };
-            self.used_transactions().begin(head, timestamp_ms, Some(records));
+            self.used_transactions().begin(head, timestamp_ms, Some(records)).tentative = mark
+                .tentative_connection()
+                .map(|connection| TentativeStart { connection, checksums: Vec::new() });
         }
         self.push(batch, timestamp_ms, index);
         let end = self.next_offset();
@@ -100,7 +104,9 @@ impl PartitionState {
     /// Whether the transaction of a mark is open if it ends, and only then.
     pub(super) fn fits(&self, mark: &TransactionMark) -> bool {
         match mark {
-            TransactionMark::Begin(head) => !self.is_open(&head.id),
+            TransactionMark::Begin(head) | TransactionMark::BeginTentatively(head, _) => {
+                !self.is_open(&head.id)
+            }
             TransactionMark::End { id, .. } => self.is_open(id),
         }
     }

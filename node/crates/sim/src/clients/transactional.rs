@@ -75,8 +75,8 @@ enum ProducerStep {
     /// The first part of a write of held records in the older protocol.
     Offsets(Vec<Record>),
     Write(u16, Vec<Record>),
-    /// A write whose response is not awaited.
-    GiveUp(u16, Vec<Record>),
+    /// A write whose response is not awaited, behind this many records of another such write.
+    GiveUp(u16, Vec<Record>, u64),
     /// A write that is stored, but whose sequence is used again. librdkafka does that after it has missed the response.
     Forget(u16, Vec<Record>),
     Sleep {
@@ -105,6 +105,8 @@ pub(crate) struct SimTransactor {
     steps: VecDeque<ProducerStep>,
     /// What the peers at the other end of its connections remember.
     connections: BTreeMap<RequestLane, ConnectionStamps>,
+    /// How many connections for batches it has closed.
+    closed_connections: u64,
     /// What the peer of its next connection knows.
     known: KnownStamps,
     /// The request in flight, if it has a stamp.
@@ -127,6 +129,7 @@ impl SimTransactor {
             transaction: 0,
             steps: [ProducerStep::Init].into(),
             connections: BTreeMap::new(),
+            closed_connections: 0,
             known: KnownStamps::default(),
             stamped: None,
             hold_stamp: 0,
@@ -147,7 +150,16 @@ impl SimTransactor {
             if once_in(context.rng, if self.is_modern { 15 } else { 8 }) {
                 let aborts = self.is_modern || !once_in(context.rng, 4);
                 let end = if aborts { ProducerStep::End { commits: false } } else { ProducerStep::Init };
-                return self.steps.extend([ProducerStep::GiveUp(partition, records), end]);
+                let ahead = records.len() as u64;
+                self.steps.push_back(ProducerStep::GiveUp(partition, records, 0));
+                if !self.is_modern && partition != HELD_PARTITION && once_in(context.rng, 2) {
+                    self.steps.push_back(ProducerStep::GiveUp(
+                        partition,
+                        context.records(self.transaction),
+                        ahead,
+                    ));
+                }
+                return self.steps.push_back(end);
             }
             if !self.is_modern && partition != HELD_PARTITION && once_in(context.rng, 15) {
                 let end = ProducerStep::End { commits: false };
@@ -193,14 +205,16 @@ impl SimTransactor {
                 ProducerStep::Write(partition, records) | ProducerStep::Forget(partition, records),
                 Some(producer),
             ) => {
-                return Some((self.write(context, producer, partition, &records), true));
+                return Some((self.write(context, producer, partition, &records, 0), true));
             }
-            (ProducerStep::GiveUp(partition, records), Some(producer)) => {
+            (ProducerStep::GiveUp(partition, records, ahead), Some(producer)) => {
                 self.steps.pop_front();
-                let request = self.write(context, producer, partition, &records);
+                let request = self.write(context, producer, partition, &records, ahead);
                 // It may be stored. The rest of its connection would follow it.
                 self.forgotten.insert(partition);
-                self.reconnect();
+                if !matches!(self.steps.front(), Some(ProducerStep::GiveUp(..))) {
+                    self.reconnect();
+                }
                 return Some((request, false));
             }
             (ProducerStep::Sleep { until_us }, _) => {
@@ -238,6 +252,7 @@ impl SimTransactor {
     fn reconnect(&mut self) {
         if let Some((lane, _)) = self.stamped.take() {
             self.connections.remove(&lane);
+            self.closed_connections += u64::from(lane == RequestLane::Batches);
         }
     }
 
@@ -249,7 +264,7 @@ impl SimTransactor {
         else {
             return None;
         };
-        let held = self.write(context, producer, HELD_PARTITION, &records);
+        let held = self.write(context, producer, HELD_PARTITION, &records, 0);
         if once_in(context.rng, 3) {
             self.steps = [ProducerStep::End { commits: false }].into();
         }
@@ -262,6 +277,7 @@ impl SimTransactor {
         producer: ProducerEpoch,
         partition: u16,
         records: &[Record],
+        ahead: u64,
     ) -> Request {
         let is_held = partition == HELD_PARTITION;
         let mut stamp = self.hold_stamp;
@@ -273,7 +289,7 @@ impl SimTransactor {
             Batch::build(BatchProducer::default(), records.iter().chain([&offset]))
                 .expect("small batches are valid")
         } else {
-            let sequence = self.sequences.get(&partition).copied().unwrap_or_default();
+            let sequence = self.sequences.get(&partition).copied().unwrap_or_default() + ahead;
             let writer = BatchProducer {
                 id: ProducerId(producer.number.into()),
                 epoch: producer.epoch.into(),
@@ -287,7 +303,11 @@ impl SimTransactor {
             encode(writer, records, !self.is_modern, feature::NEWEST)
         };
         let stamp = (!self.is_modern).then_some(stamp);
-        let transaction = TransactionRef { id: self.id.clone(), producer, joins: self.is_modern, stamp };
+        // In most epochs, it is like librdkafka.
+        let may_be_tentative = !self.is_modern && !is_held && !producer.epoch.is_multiple_of(3);
+        let connection = may_be_tentative.then_some(self.closed_connections);
+        let transaction =
+            TransactionRef { id: self.id.clone(), producer, joins: self.is_modern, stamp, connection };
         Request::PublishInTransaction(Box::new(TransactionalPublish {
             topic: context.topic.clone(),
             partition,

@@ -22,7 +22,7 @@ fn transact(cluster: &mut TestCluster, change: TransactionChange) -> Result<Answ
 }
 
 fn in_transaction(topic: &TopicRef, batch: Batch, joins: bool) -> Request {
-    let transaction = TransactionRef { id: id(), producer: PRODUCER, joins, stamp: None };
+    let transaction = TransactionRef { id: id(), producer: PRODUCER, joins, stamp: None, connection: None };
     let publish =
         TransactionalPublish { topic: topic.clone(), partition: 0, batch, transaction, is_held: false };
     Request::PublishInTransaction(Box::new(publish))
@@ -152,7 +152,8 @@ fn a_tenant_that_holds_too_much_leaves_room_for_others() {
         cluster.request(NodeId(1), Request::Transact { id: id.clone(), change }).result?;
         let record = Record { value: vec![0; bytes].into(), ..Record::default() };
         let batch = Batch::build(Default::default(), &[record]).unwrap();
-        let transaction = TransactionRef { id, producer: PRODUCER, joins: true, stamp: None };
+        let transaction =
+            TransactionRef { id, producer: PRODUCER, joins: true, stamp: None, connection: None };
         let publish =
             TransactionalPublish { topic: topic.clone(), partition: 0, batch, transaction, is_held: true };
         cluster.request(NodeId(1), Request::PublishInTransaction(Box::new(publish))).result

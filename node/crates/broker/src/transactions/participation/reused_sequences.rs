@@ -1,13 +1,14 @@
 //! Distinguishes a retried batch from a new one that reuses its sequence number, in transactions without KIP-890.
 //!
 //! An abort makes librdkafka drop the batches that it would have sent again. It gives their sequences to the next transaction,
-//! although they may be stored. So a batch is only a duplicate of one in the same transaction.
+//! although they may be stored. So a batch is only a duplicate of one in the same transaction. If that began tentatively, it may have a
+//! late batch in this place, so the checksums must be equal too.
 
 use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_protocol::request::{Answer, Error, TransactionalPublish};
 
-use super::{Joining, Participation};
+use super::{Joining, Participation, open_transaction};
 use crate::kernel::calls::call::{Blocked, Call};
 use crate::kernel::context::Context;
 use crate::kernel::step::LeaderStep;
@@ -45,20 +46,29 @@ impl Participation {
         }
         let TransactionalPublish { topic, batch, transaction, .. } = publish;
         let partition = (topic.id, publish.partition);
-        let first_offset = match self.joining(cx, shard, partition, transaction, batch.producer().id)? {
+        let open = match self.joining(cx, shard, partition, transaction, batch.producer().id)? {
             // A fenced producer must learn that from the coordinator.
             Joining::Unknown => return Ok(None),
-            Joining::Begins(_) => None,
+            Joining::Begins(_) | Joining::BeginsTentatively(..) => None,
             Joining::Member(_) => {
                 let replica = &cx.replicas.slots()[&shard];
-                let open = replica.leadership.proposals.joined(&replica.slot, partition, &transaction.id);
-                open.and_then(|open| open.first_offset)
+                replica.leadership.proposals.joined(&replica.slot, partition, &transaction.id)
             }
         };
-        match (duplicate.as_ref().and_then(original_offset), first_offset) {
-            (Some(original), Some(first)) if first <= original => Ok(duplicate),
-            // After this error, the producer aborts and takes a new epoch.
-            _ => Err(Error::UnknownProducer.into()),
+        let offsets =
+            open.and_then(|open| open.first_offset).zip(duplicate.as_ref().and_then(original_offset));
+        let mut is_duplicate = offsets.is_some_and(|(first, original)| first <= original);
+        let is_tentative = open.is_some_and(|open| open.tentative.is_some());
+        if is_duplicate && is_tentative && !failpoints::is_enabled(Failpoint::TentativeBatchNotCompared) {
+            if matches!(duplicate, Some(LeaderStep::AwaitEntry { .. })) {
+                // Only applied batches have their checksums in the state.
+                return Err(Blocked::Park);
+            }
+            let start = open_transaction(cx, shard, partition, &transaction.id)
+                .and_then(|open| open.tentative.as_ref());
+            is_duplicate = start.is_some_and(|start| start.checksums.contains(&batch.checksum()));
         }
+        // After this error, the producer aborts and takes a new epoch.
+        if is_duplicate { Ok(duplicate) } else { Err(Error::UnknownProducer.into()) }
     }
 }
