@@ -82,9 +82,9 @@ pub async fn run(mut command: GroupCommand, client: &Client, output: &Output) ->
             let created = client.declare_group(&topic, &group, &patch).await?;
             let outcome = match (created.is_new, from) {
                 (true, _) => "created",
-                (false, None) => "exists already",
+                (false, None) => "already exists",
                 (false, Some(_)) => {
-                    "exists already, and stays at its position; to move it, use `hcube group reset`"
+                    "already exists, and stays at its position; to move it, use `hcube group reset`"
                 }
             };
             output.info(format_args!("{group} {outcome}"));

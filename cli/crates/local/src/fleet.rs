@@ -445,7 +445,7 @@ impl Fleet {
             if Instant::now() >= notice {
                 let labels: Vec<String> = running().map(|vertex| self.label(*vertex)).collect();
                 return output::print_error(format_args!(
-                    "waiting up to {} s for peers that finish requests of their clients: {} (--kill does not wait)",
+                    "waiting up to {} s for peers that are still stopping: {} (--kill does not wait)",
                     SHUTDOWN_TIMEOUT.as_secs(),
                     labels.join(" ")
                 ));
