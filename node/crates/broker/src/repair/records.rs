@@ -88,11 +88,12 @@ impl RecordRepairs {
             let due = runs.filter(|(_, run)| run.retry_tick <= cx.env.ticks);
             // No run is due for another attempt.
             let Some((shard, run)) = due.min_by_key(|(_, run)| run.retry_tick) else { return };
-            self.start(cx, shard, run, false);
+            self.start(cx, shard, run, None);
         }
     }
 
-    fn start(&mut self, cx: &mut Context<'_>, shard: ShardId, run: UnreadableRun, is_prefix: bool) {
+    /// A sender that is `ahead` also replaces the records before the run. It is asked first, because only its own ones fit to its others.
+    fn start(&mut self, cx: &mut Context<'_>, shard: ShardId, run: UnreadableRun, ahead: Option<NodeId>) {
         let replica = &cx.replicas.slots()[&shard];
         let state = replica
             .slot
@@ -102,14 +103,20 @@ impl RecordRepairs {
         let Some(start) = start.filter(|start| *start < run.end) else {
             return drop_deleted(cx, shard, run.partition, run.end);
         };
-        let is_prefix = is_prefix || run.first <= start;
+        let is_prefix = ahead.is_some() || run.first <= start;
         let adjacent = std::iter::successors(Some(run), |run| replica.unreadable.at(run.partition, run.end));
         let replicas = cx.env.meta.placement_of(shard).into_iter().flat_map(|placement| placement.all());
         let mut senders: Vec<_> =
             replicas.map(|replica| replica.node).filter(|node| !cx.env.meta.is_lost(*node)).collect();
         // This node may still have the records in memory.
         senders.sort_unstable_by_key(|node| {
-            (!cx.env.links.contains_key(node), *node != cx.env.node, Some(*node) != self.last_sender, *node)
+            (
+                Some(*node) != ahead,
+                !cx.env.links.contains_key(node),
+                *node != cx.env.node,
+                Some(*node) != self.last_sender,
+                *node,
+            )
         });
         senders.dedup();
         let transfer = Transfer {
@@ -224,7 +231,7 @@ impl RecordRepairs {
                         && transfer.written.is_none()
                         && transfer.run.failures % 2 == 1 =>
                 {
-                    return self.start(cx, shard, transfer.run, true);
+                    return self.start(cx, shard, transfer.run, transfer.senders.front().copied());
                 }
                 Err(_) => transfer.refusals.has_misfit = true,
             }
