@@ -36,9 +36,7 @@ pub async fn run(
         }
         Sub::Enable { archive, store, schedule, no_wait, admin } => {
             let (admins, cluster) = find(admin).await?;
-            let enabled =
-                enable(&admins, cluster, store.address(&archive)?, schedule.interval, schedule.window)
-                    .await?;
+            let enabled = enable(&admins, cluster, store.address(&archive)?, schedule.change()?).await?;
             output.info("the archive is enabled");
             show(&if no_wait { enabled } else { checkpoint(&admins, cluster, None, output).await? }, output)
         }
@@ -98,6 +96,12 @@ fn show(archive: &ArchiveOverview, output: &Output) -> anyhow::Result<()> {
             about(archive.interval_ms / 1000)
         );
     }
+    let local_retention = match archive.schedule.local_retention_ms {
+        Some(ms) => Some(format!("{}; older messages are in the archive only", age_text(ms))),
+        None => {
+            archive.has_only_copy.then(|| "off; old messages are still returning to the disks".to_owned())
+        }
+    };
     let mut table = Table::new(["archive", "value"]);
     for (name, value) in [
         ("URL", Some(store.url.clone())),
@@ -107,6 +111,7 @@ fn show(archive: &ArchiveOverview, output: &Output) -> anyhow::Result<()> {
         ("oldest restore point", Some(time(archive.oldest_restore_point_ms))),
         ("interval", Some(interval)),
         ("window", Some(age_text(archive.schedule.window_ms))),
+        ("local retention", local_retention),
         ("size", Some(size_text(archive.bytes))),
         ("pending", (archive.pending_bytes > 0).then(|| size_text(archive.pending_bytes))),
         ("problem", archive.fault.as_ref().map(|fault| fault.detail.clone())),

@@ -38,8 +38,8 @@ const details = new Poll(async (signal, last) => {
   return { topic, all: figuresOf(topic.partitions, before?.all, at, compaction), partitions };
 }, 2);
 
-/** The bytes of each partition. @type {Poll<(number | null)[]>} */
-const sizes = new Poll(async (signal) => (await get(topicPath(name, "/size"), signal)).partition_bytes, 4);
+/** The bytes of each partition. @type {Poll<{ partition_bytes: (number | null)[], archive_only_bytes?: (number | null)[] }>} */
+const sizes = new Poll((signal) => get(topicPath(name, "/size"), signal), 4);
 
 function refresh() {
   details.refresh();
@@ -48,7 +48,12 @@ function refresh() {
 
 /** @param {PartitionRow} row */
 function bytesOf({ partition, stored }) {
-  return stored === null ? null : sizes.current?.[partition] ?? null;
+  return stored === null ? null : sizes.current?.partition_bytes[partition] ?? null;
+}
+
+/** @param {PartitionRow} row */
+function archiveOnlyBytesOf({ partition, stored }) {
+  return stored === null ? null : sizes.current?.archive_only_bytes?.[partition] ?? null;
 }
 
 /** @param {number | null} size */
@@ -83,6 +88,15 @@ const COLUMNS = [
 /** @type {import("./table.js").Column<PartitionRow>} */
 const COMPACTED = { title: "Compacted below", isNumber: true, isMinor: true, value: ({ compacted }) => compacted ?? null,
   cell: ({ compacted, stored }) => (stored === null ? unknown() : compacted ? count(compacted) : "–") };
+
+/** @type {import("./table.js").Column<PartitionRow>} */
+const ARCHIVE_ONLY = { title: "In the archive only", isNumber: true, isMinor: true, value: archiveOnlyBytesOf, cell: (row) => sizeText(archiveOnlyBytesOf(row)) };
+
+/** @param {Topic} topic */
+function columnsOf(topic) {
+  const columns = sizes.current?.archive_only_bytes ? COLUMNS.toSpliced(6, 0, ARCHIVE_ONLY) : COLUMNS;
+  return wasCompacted(topic) ? columns.toSpliced(4, 0, COMPACTED) : columns;
+}
 
 /** Kafka's default of `delete.retention.ms`. */
 const TOMBSTONE_MS = 86_400_000;
@@ -158,6 +172,6 @@ export default {
       openTransactions(name),
       settings(topic),
       groups(),
-      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: wasCompacted(topic) ? COLUMNS.toSpliced(4, 0, COMPACTED) : COLUMNS, rows: partitions, key: ({ partition }) => partition })));
+      h("section", {}, h("h2", {}, "Partitions"), table({ label: "Partitions", columns: columnsOf(topic), rows: partitions, key: ({ partition }) => partition })));
   },
 };

@@ -116,6 +116,21 @@ groups:
         summary: 'The disk of peer {{ $labels.peer }} of {{ $labels.namespace }}/{{ $labels.hypercube }} is much slower than the others'
         description: 'Other peers lead its slots. Check the volume, and the other programs that use it.'
         runbook_url: docs/runbooks.md#hypercubediskslow
+    - alert: HypercubeDiskFilling
+      # With a local retention, messages only leave the disks when the archive has them. The value is the time that is left.
+      expr: |-
+        min by (namespace, hypercube, pod) (
+          hcube_disk_free_bytes / (-deriv(hcube_disk_free_bytes[15m]) > 0) < 86400
+          and on (namespace, hypercube, instance) (hcube_archive_restore_point_age_seconds > 300)
+        )
+        and on (namespace, hypercube) hcube_topic_archive_only_bytes
+      for: 5m
+      labels:
+        severity: critical
+      annotations:
+        summary: 'The disk of {{ $labels.namespace }}/{{ $labels.pod }} will be full in {{ $value | humanizeDuration }}'
+        description: 'The archive takes no messages, so none leave the disks. Then publishes fail. Run `hcube archive status`.'
+        runbook_url: docs/runbooks.md#hypercubediskfilling
     - alert: HypercubeDiskAlmostFull
       expr: hypercube:findings{cause="disk-almost-full"}
       for: 1m

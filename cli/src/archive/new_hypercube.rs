@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, ensure};
-use hcube_api::archive::{CREDENTIALS_DIR, RestoreSelection, ScheduleChange};
+use anyhow::{Context as _, ensure};
+use hcube_api::archive::{CREDENTIALS_DIR, RestoreSelection};
 use hcube_cli_common::admin_pool::AdminPool;
 use hcube_cli_common::archive::{self, ArchiveUse};
 use hcube_cli_common::output::Output;
@@ -17,8 +17,7 @@ impl NewArchiveArgs {
     pub fn usage(&self) -> anyhow::Result<Option<ArchiveUse>> {
         let Some(url) = &self.archive else { return Ok(None) };
         let store = self.store.address(url)?;
-        let schedule = ScheduleChange::new(self.schedule.interval, self.schedule.window);
-        schedule.check().map_err(|problem| anyhow!("--{}", problem.detail))?;
+        let schedule = self.schedule.change()?;
         if !self.restore {
             return Ok(Some(ArchiveUse::Write(store, schedule)));
         }
@@ -86,9 +85,7 @@ impl NewArchiveArgs {
             }
             _ => return Ok(()),
         };
-        let enabled =
-            archive::enable(admins, cluster, store.clone(), self.schedule.interval, self.schedule.window)
-                .await;
+        let enabled = archive::enable(admins, cluster, store.clone(), self.schedule.change()?).await;
         enabled.context("the hypercube runs, but not with this archive")?;
         archive::checkpoint(admins, cluster, None, output).await?;
         output.info(format_args!("archive: {}", store.url));

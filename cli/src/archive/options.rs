@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use hcube_api::archive::{CloudIdentity, StoreAddress};
+use hcube_api::archive::{CloudIdentity, ScheduleChange, StoreAddress};
 use hcube_cli_common::units::parse_duration;
 use hcube_client::Url;
 use hcube_core::topic::Name;
@@ -63,6 +63,19 @@ pub struct ScheduleArgs {
     /// How long restore points stay [default: 7d, or as before]
     #[arg(long, value_name = "TIME", value_parser = parse_ms, requires = "archive", help_heading = HEADING)]
     pub window: Option<u64>,
+    /// How long messages stay on the disks; the archive has the ONLY copy of older ones. `off` brings them back [default: off, or as before]
+    #[arg(long, value_name = "TIME", value_parser = parse_ms_or_off, requires = "archive", help_heading = HEADING)]
+    pub local_retention: Option<u64>,
+}
+
+impl ScheduleArgs {
+    /// The error begins with the option.
+    pub fn change(self) -> anyhow::Result<ScheduleChange> {
+        let mut change = ScheduleChange::new(self.interval, self.window);
+        change.local_retention_ms = self.local_retention;
+        change.check().map_err(|problem| anyhow::anyhow!("--{}", problem.detail))?;
+        Ok(change)
+    }
 }
 
 /// Options of `hcube local up` and `hcube server init`.
@@ -85,11 +98,11 @@ pub struct NewArchiveArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_past, requires = "restore", help_heading = HEADING)]
     pub at: Option<u64>,
     /// Only read the archive, whose hypercube may keep running
-    #[arg(long, requires = "restore", conflicts_with_all = ["interval", "window"], help_heading = HEADING)]
+    #[arg(long, requires = "restore", conflicts_with_all = ["interval", "window", "local_retention"], help_heading = HEADING)]
     pub read_only: bool,
     /// Restore only these topics; implies --read-only
     #[arg(long, alias = "topic", value_name = "TOPIC", num_args = 1.., value_delimiter = ',', value_parser = item::<Name>)]
-    #[arg(requires = "restore", conflicts_with_all = ["interval", "window"], help_heading = HEADING)]
+    #[arg(requires = "restore", conflicts_with_all = ["interval", "window", "local_retention"], help_heading = HEADING)]
     pub topics: Vec<Name>,
     /// Take the archive over at once, without watching whether the old hypercube still writes
     #[arg(long, requires = "restore", conflicts_with_all = ["read_only", "topics"], help_heading = HEADING)]
@@ -111,6 +124,17 @@ pub(super) fn parse_past(text: &str) -> Result<u64, String> {
         ));
     }
     time.as_millisecond().try_into().map_err(|_| format!("{time} is too long ago"))
+}
+
+/// Off is 0. A time of 0 would rather mean that nothing stays, so it is refused.
+fn parse_ms_or_off(text: &str) -> Result<u64, String> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(0);
+    }
+    parse_ms(text)
+        .ok()
+        .filter(|ms| *ms > 0)
+        .ok_or_else(|| "use a time from 1s to 3650d, such as 1h, or off".into())
 }
 
 fn parse_ms(text: &str) -> Result<u64, String> {

@@ -9,6 +9,7 @@ use hcube_api::topics::{
     CompactionMode, CreateTopic, MessageBytes, NewTopic, Partition, PatchRetention, PatchTopic, PurgeTopic,
     RetentionPolicy, TopicCompaction, TopicDescription, TopicDetails, TopicPatch, TopicSummary,
 };
+use hcube_api::usage::TopicSize;
 use hcube_cli_common::connection::Connection;
 use hcube_cli_common::output::{Output, Table, counted, grouped, message_count};
 use hcube_cli_common::printer::local_time;
@@ -77,7 +78,9 @@ pub async fn run(
                 ));
                 report_waiting_in(&client, &details, output).await;
             }
-            output.document(&details, describe_details)
+            // Peers of an older version have no sizes.
+            let size = client.topic_size(&topic).await.unwrap_or_default();
+            output.document(&DescribedTopic::new(details, size), DescribedTopic::table)
         }
         TopicCommand::Alter(args) => alter(&client, args, connection, forward, output).await,
         TopicCommand::SkipLost { topic, partition, yes, admin } => {
@@ -394,20 +397,40 @@ fn describe(topic: &TopicDescription) -> Table {
     table
 }
 
-/// The offsets of a topic with holes do not show its number of messages, so it gets another column.
-fn describe_details(details: &TopicDetails) -> Table {
-    let Some(compaction) = details.compaction.as_ref().filter(|it| !it.partitions.is_empty()) else {
-        return describe(&details.topic);
-    };
-    let mut table = Table::new(with_last(PARTITION_COLUMNS, "messages"));
-    for (partition, compacted) in details.topic.partitions.iter().zip(&compaction.partitions) {
-        table.row(with_last(partition_cells(partition), number_cell(compacted.map(|it| it.messages))));
-    }
-    table
+/// What `hcube topic describe` shows. The bytes of each partition are only listed with tiering.
+#[derive(Serialize)]
+struct DescribedTopic {
+    #[serde(flatten)]
+    details: TopicDetails,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    local_bytes: Vec<Option<u64>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    archive_only_bytes: Vec<Option<u64>>,
 }
 
-fn with_last<T>([a, b, c, d, e, f, g]: [T; 7], last: T) -> [T; 8] {
-    [a, b, c, d, e, f, g, last]
+impl DescribedTopic {
+    fn new(details: TopicDetails, size: TopicSize) -> Self {
+        let sizes = size.partition_bytes.iter().zip(&size.archive_only_bytes);
+        let local_bytes = sizes.map(|(all, remote)| Some((*all)?.saturating_sub((*remote)?))).collect();
+        Self { details, local_bytes, archive_only_bytes: size.archive_only_bytes }
+    }
+
+    fn table(&self) -> Table {
+        let mut table = describe(&self.details.topic);
+        // The offsets of a topic with holes do not show its number of messages.
+        let compacted = self.details.compaction.iter().flat_map(|compaction| &compaction.partitions);
+        let messages: Vec<_> = compacted.map(|partition| partition.map(|it| it.messages)).collect();
+        for (heading, numbers) in [
+            ("messages", &messages),
+            ("bytes on disk", &self.local_bytes),
+            ("in archive only", &self.archive_only_bytes),
+        ] {
+            if numbers.len() == self.details.topic.partitions.len() {
+                table.optional_column(heading, numbers.iter().copied().map(number_cell).collect());
+            }
+        }
+        table
+    }
 }
 
 fn partition_cells(partition: &Partition) -> [String; 7] {

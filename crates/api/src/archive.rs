@@ -62,7 +62,7 @@ pub enum CloudIdentity {
     InstanceMetadata,
 }
 
-/// How often an archive gets a restore point, and how long it keeps them.
+/// How often an archive gets a restore point, how long it keeps them, and how long the disks keep messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -71,11 +71,14 @@ pub struct ArchiveSchedule {
     pub interval_ms: u64,
     /// How long restore points stay, in milliseconds: the interval to ten years.
     pub window_ms: u64,
+    /// How long messages stay on the disks, in milliseconds. Older ones are in the archive only. Absent if all stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_retention_ms: Option<u64>,
 }
 
 impl Default for ArchiveSchedule {
     fn default() -> Self {
-        Self { interval_ms: 30_000, window_ms: 7 * DAY_MS }
+        Self { interval_ms: 30_000, window_ms: 7 * DAY_MS, local_retention_ms: None }
     }
 }
 
@@ -86,6 +89,7 @@ impl ArchiveSchedule {
         Self {
             interval_ms: interval_ms.unwrap_or(self.interval_ms),
             window_ms: window_ms.unwrap_or(self.window_ms),
+            ..self
         }
     }
 
@@ -94,7 +98,7 @@ impl ArchiveSchedule {
     /// # Errors
     /// `invalid-argument`. The detail begins with the name of the setting.
     pub fn check(self) -> Result<(), Problem> {
-        let Self { interval_ms, window_ms } = self;
+        let Self { interval_ms, window_ms, local_retention_ms } = self;
         if !(1000..=3_600_000).contains(&interval_ms) {
             return Err(Problem::invalid(format!("interval must be 1s to 1h, not {interval_ms} ms")));
         }
@@ -102,6 +106,9 @@ impl ArchiveSchedule {
             return Err(Problem::invalid(format!(
                 "window must be between the interval and 3650d, not {window_ms} ms"
             )));
+        }
+        if let Some(ms) = local_retention_ms.filter(|ms| !(1000..=3650 * DAY_MS).contains(ms)) {
+            return Err(Problem::invalid(format!("local-retention must be 1s to 3650d, not {ms} ms")));
         }
         Ok(())
     }
@@ -116,13 +123,23 @@ pub struct ScheduleChange {
     pub interval_ms: Option<u64>,
     /// How long restore points stay, in milliseconds. 7 days for a new archive.
     pub window_ms: Option<u64>,
+    /// How long messages stay on the disks, in milliseconds: a second to ten years. The archive then has the only copy of older ones.
+    /// 0 brings all back, and is the value of a new archive. Needs feature level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_retention_ms: Option<u64>,
 }
 
 impl ScheduleChange {
     /// Changes the values that are given.
     #[must_use]
     pub fn new(interval_ms: Option<u64>, window_ms: Option<u64>) -> Self {
-        Self { interval_ms, window_ms }
+        Self { interval_ms, window_ms, local_retention_ms: None }
+    }
+
+    /// The local retention after this change.
+    #[must_use]
+    pub fn local_retention_or(self, current_ms: Option<u64>) -> Option<u64> {
+        self.local_retention_ms.or(current_ms).filter(|ms| *ms > 0)
     }
 
     /// Validates the values that are given.
@@ -130,15 +147,20 @@ impl ScheduleChange {
     /// # Errors
     /// See [`ArchiveSchedule::check`].
     pub fn check(self) -> Result<(), Problem> {
-        ArchiveSchedule { interval_ms: 1000, window_ms: DAY_MS }
-            .with(self.interval_ms, self.window_ms)
-            .check()
+        ArchiveSchedule {
+            interval_ms: 1000,
+            window_ms: DAY_MS,
+            local_retention_ms: self.local_retention_or(None),
+        }
+        .with(self.interval_ms, self.window_ms)
+        .check()
     }
 }
 
 impl From<ArchiveSchedule> for ScheduleChange {
     fn from(schedule: ArchiveSchedule) -> Self {
-        Self::new(Some(schedule.interval_ms), Some(schedule.window_ms))
+        let ArchiveSchedule { interval_ms, window_ms, local_retention_ms } = schedule;
+        Self { interval_ms: Some(interval_ms), window_ms: Some(window_ms), local_retention_ms }
     }
 }
 
@@ -194,6 +216,9 @@ pub struct ArchiveOverview {
     pub expiry_paused: bool,
     /// Whether the retention of topics waits for that too, after a restore to a given time.
     pub retention_paused: bool,
+    /// Whether some messages may be in the archive only: with a local retention, and afterwards until all are back on the disks.
+    #[serde(default)]
+    pub has_only_copy: bool,
     /// What keeps the archive from working.
     pub fault: Option<ArchiveFailure>,
 }

@@ -156,6 +156,12 @@ pub fn topic(topic: &Name) -> String {
     format!("{TOPICS}/{topic}")
 }
 
+/// [`TOPIC_SIZE`] for a topic.
+#[must_use]
+pub fn topic_size(topic: &Name) -> String {
+    format!("{TOPICS}/{topic}/size")
+}
+
 /// Path of the messages of a topic.
 #[must_use]
 pub fn messages(topic: &Name) -> String {

@@ -11,6 +11,9 @@ use crate::label::Label;
 pub struct TopicSize {
     /// Bytes of the stored messages in one replica of each partition, in order; null if the partition has no leader.
     pub partition_bytes: Vec<Option<u64>>,
+    /// How many of those bytes are in the archive only. Absent without a local retention.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub archive_only_bytes: Vec<Option<u64>>,
 }
 
 /// Response to `GET /v1/cluster/disks`.

@@ -259,11 +259,31 @@ pub enum Failpoint {
     TentativeStartShared,
     /// After a tentative start, a batch with a used sequence counts as a duplicate.
     TentativeBatchNotCompared,
+    /// A slot counts its records as tiered as soon as they are uploaded.
+    TierBeforeConfirmation,
+    /// The records of open transactions are tiered too.
+    OpenRecordsTiered,
+    /// After a fence, a loss or damage, the upload of a tiered slot begins from its start.
+    TieredManifestDropped,
+    /// Tiering ends before all replicas have their records back.
+    DisabledWithRemoteRecords,
+    /// What an earlier archive had counts as tiered.
+    TierOfOldArchiveCounts,
+    /// A read finds no records while the store is down.
+    OutageIsEmptyRead,
+    /// A full disk evicts records that the archive may lack.
+    EvictedAboveTieredEnd,
+    /// A replica that catches up fetches the tiered records too.
+    SnapshotTiersIgnored,
+    /// A clearing of aborted records waits for those in the archive.
+    ClearingWaitsForRemote,
+    /// After a loss, the archive keeps all records of a tiered slot.
+    CopyNotCut,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 126] = [
+    pub const ALL: [Self; 136] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -390,6 +410,16 @@ impl Failpoint {
         Self::LateBatchAccepted,
         Self::TentativeStartShared,
         Self::TentativeBatchNotCompared,
+        Self::TierBeforeConfirmation,
+        Self::OpenRecordsTiered,
+        Self::TieredManifestDropped,
+        Self::DisabledWithRemoteRecords,
+        Self::TierOfOldArchiveCounts,
+        Self::OutageIsEmptyRead,
+        Self::EvictedAboveTieredEnd,
+        Self::SnapshotTiersIgnored,
+        Self::ClearingWaitsForRemote,
+        Self::CopyNotCut,
     ];
 }
 

@@ -99,6 +99,9 @@ pub const ACCESS_EDITS: u32 = 5;
 /// A command changes single settings of a consumer group.
 pub const GROUP_EDITS: u32 = 5;
 
+/// Old records may be in the archive only. Slots record how far it has them.
+pub const TIERING: u32 = 5;
+
 /// The oldest level that this version supports.
 pub const OLDEST: u32 = BASE;
 /// The newest level that this version supports.

@@ -60,7 +60,7 @@ pub const PRODUCERS_MAX: usize = 50_000;
 /// Together with the producers and the list of files, the state must fit into one log frame and one message, which
 /// are limited to 16 MiB.
 pub const SLOT_STATE_BYTES_MAX: usize = 7 << 20;
-/// Peers that can be drained at the same time.
+/// Peers that can be drained at the same time, below [`crate::feature::TIERING`].
 pub const DRAINS_MAX: usize = 2;
 /// Read replicas of a topic, in addition to the voters.
 pub const READ_REPLICAS_MAX: u8 = 16;

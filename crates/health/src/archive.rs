@@ -22,7 +22,9 @@ pub fn assess_archive(archive: &ArchiveOverview) -> Vec<HealthFinding> {
             ArchiveReason::Damaged => (cause::ARCHIVE_DAMAGED, "is damaged"),
             _ => (cause::ARCHIVE_FAILING, "fails"),
         };
-        findings.push(cause.found(&[], format!("the archive {state}: {}", fault.detail)));
+        let effect =
+            if archive.has_only_copy { "; old messages may be unreadable, and the disks fill" } else { "" };
+        findings.push(cause.found(&[], format!("the archive {state}: {}{effect}", fault.detail)));
     }
     match archive.age_ms {
         Some(age_ms) if !is_recent => {

@@ -27,11 +27,16 @@ pub(super) async fn topic_size(broker: &BrokerClient, name: &Name) -> Result<Res
     let topic = &broker.topic(name, AccessAction::Describe).await?;
     let measure = |partition| async move {
         let request = ask::Describe { topic: topic_ref(topic), partition };
-        Some(broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer.bytes)
+        let found = broker.request_with(request, RequestKind::Other, SIZE_TIMEOUT_MS).await.ok()?.answer;
+        Some((found.bytes, found.tiers.map_or(0, |tiers| tiers.remote_bytes.min(found.bytes))))
     };
-    let mut size = TopicSize::default();
-    size.partition_bytes =
+    let sizes: Vec<_> =
         stream::iter((0..topic.partitions).map(measure)).buffered(CONCURRENCY).collect().await;
+    let mut size = TopicSize::default();
+    size.partition_bytes = sizes.iter().map(|size| size.map(|(all, _)| all)).collect();
+    if broker.handle.meta().archive.tiering.is_some() {
+        size.archive_only_bytes = sizes.iter().map(|size| size.map(|(_, remote)| remote)).collect();
+    }
     Ok(respond(broker, &size))
 }
 

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use hcube_api::Problem;
 use hcube_core::topic::Name;
 use hcube_metadata::Topic;
 use hcube_metadata::access::AccessAction;
 use hcube_protocol::Request as BrokerRequest;
-use hcube_protocol::request::StartPosition;
+use hcube_protocol::request::{StartPosition, ask};
 use hcube_protocol::transaction::Isolation;
 use kacrab_protocol::generated::{
     DeleteRecordsPartitionResult, DeleteRecordsRequestData, DeleteRecordsResponseData,
@@ -85,11 +86,29 @@ async fn find(
             let chunk = reader.read_stored(partition, from, ReadLimits::OFFSETS).await?;
             Ok((chunk.from.cast_signed(), -1))
         };
+        let tiers = async || {
+            let request = ask::Describe { topic: topic_ref(&topic), partition };
+            let is_tiered = context.broker.handle.meta().archive.tiering.is_some();
+            Ok::<_, Problem>(if is_tiered {
+                context.broker.request(request).await?.answer.tiers
+            } else {
+                None
+            })
+        };
         let target = match wanted.timestamp {
             LATEST => return offset(StartPosition::Latest).await,
-            EARLIEST | EARLIEST_LOCAL => return offset(StartPosition::Earliest).await,
+            EARLIEST => return offset(StartPosition::Earliest).await,
+            EARLIEST_LOCAL => {
+                let (earliest, _) = offset(StartPosition::Earliest).await?;
+                return Ok((
+                    tiers().await?.map_or(0, |tiers| tiers.local_start).cast_signed().max(earliest),
+                    -1,
+                ));
+            }
             GREATEST_TIMESTAMP => TimeTarget::Greatest,
-            LATEST_TIERED => return Ok((-1, -1)),
+            LATEST_TIERED => {
+                return Ok((tiers().await?.map_or(0, |tiers| tiers.tiered_end).cast_signed() - 1, -1));
+            }
             from_ms => TimeTarget::From(from_ms),
         };
         let found = reader.find_time(partition, target).await?;

@@ -21,6 +21,8 @@ const SECRET_BYTES_MAX: usize = 4096;
 const LINK_BYTES_MIN: usize = 17 << 20;
 /// The archive has about eight objects in memory, and so a sixteenth of it.
 const MEMORY_PER_OBJECT: usize = 128;
+/// Reads from the archive take two and a half times their cache.
+const MEMORY_PER_CACHE: usize = 32;
 
 /// The configuration of a node.
 #[derive(Debug, Clone)]
@@ -142,8 +144,9 @@ impl Config {
     pub fn fit_memory(self, memory: usize) -> Self {
         let object_bytes = self.archive.object_bytes.min(memory / MEMORY_PER_OBJECT);
         let extent_bytes = self.archive.extent_bytes.min(u32::try_from(object_bytes / 2).unwrap_or(u32::MAX));
+        let cache_bytes = self.archive.cache_bytes.min(memory / MEMORY_PER_CACHE);
         Self {
-            archive: hcube_archive::Config { object_bytes, extent_bytes, ..self.archive },
+            archive: hcube_archive::Config { object_bytes, extent_bytes, cache_bytes, ..self.archive },
             request_bytes_max: self.request_bytes_max.min(shares::CORE_REQUESTS.of(memory)),
             read_bytes_max: self.read_bytes_max.min(shares::READS.of(memory)),
             group_bytes_max: self.group_bytes_max.min(shares::KAFKA_GROUPS.of(memory)),

@@ -375,6 +375,7 @@ fn error_label(error: &Error) -> &'static str {
         Error::Transaction(_) => "transaction",
         Error::Conflict => "conflict",
         Error::OldLeader => "old-leader",
+        Error::Store(_) => "store",
     }
 }
 

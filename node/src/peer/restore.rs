@@ -15,7 +15,7 @@ use hcube_log::Op;
 use hcube_log::disk::RealDisk;
 use hcube_metadata::Meta;
 use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
-use hcube_objects::{ObjectStores, failure_of, location_of, run_job, settings_of};
+use hcube_objects::{ObjectStores, failure_of, local_retention_of, location_of, run_job, settings_of};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -224,6 +224,10 @@ impl Founder {
         let location = location_of(&selection.store);
         stores.contact(&location).await?;
         state.lock().reach(0);
+        let local_retention_ms = match selection.take_over {
+            Some(schedule) => local_retention_of(&stores, location.clone(), schedule).await?,
+            None => None,
+        };
         let mode = match selection.take_over {
             Some(schedule) => RestoreMode::Takeover(settings_of(&stores, location, schedule, None).await?),
             None => RestoreMode::ReadOnly { location, topics: selection.topics },
@@ -235,6 +239,7 @@ impl Founder {
             pinned,
             skips_wait: selection.skip_wait,
             accepts_loss: selection.accept_data_loss,
+            local_retention_ms,
         };
         let config = self.config.archive;
         let shared = Arc::clone(state);

@@ -17,6 +17,8 @@ pub(crate) fn overview(broker: &BrokerClient) -> ArchiveOverview {
     let summary = archive.summary;
     overview.enabled = true;
     overview.schedule = overview.schedule.with(Some(settings.interval_ms), Some(settings.window_ms));
+    overview.schedule.local_retention_ms = archive.local_retention_ms();
+    overview.has_only_copy = archive.tiering.is_some();
     overview.interval_ms = summary.interval_ms.max(settings.interval_ms);
     overview.oldest_restore_point_ms = summary.oldest.map(|point| point.time_ms);
     overview.newest_restore_point_ms = summary.newest.map(|point| point.time_ms);

@@ -104,6 +104,14 @@ pub(crate) fn from_broker(error: &Error, kind: RequestKind) -> Problem {
                 .with("first_offset", *first)
                 .with("end_offset", *end)
         }
+        Error::Store(_) => {
+            // The error names the store, which only administrators see.
+            tracing::debug!(%error, "remote records could not be read");
+            let detail = "these messages are in the archive only, and its store cannot be read now; see `hcube archive status`";
+            Problem::new(Code::Overloaded, detail)
+                .with("reason", "store-unavailable")
+                .retry_after_ms(RETRY_AFTER_MS)
+        }
         Error::Read(_) => {
             // The error names local files, so it goes to the log and not to the client.
             tracing::error!(%error, "records could not be read");

@@ -2,6 +2,7 @@
 
 mod damage;
 mod stores;
+mod tiering;
 
 use std::fs;
 use std::path::{Path, PathBuf};

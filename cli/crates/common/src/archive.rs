@@ -137,8 +137,7 @@ pub async fn enable(
     admins: &AdminPool,
     cluster: ClusterId,
     mut store: StoreAddress,
-    interval_ms: Option<u64>,
-    window_ms: Option<u64>,
+    schedule: ScheduleChange,
 ) -> anyhow::Result<ArchiveOverview> {
     let current = admins.call(async |admin| admin.archive().await).await?.store;
     if let Some(current) =
@@ -148,7 +147,7 @@ pub async fn enable(
         store.region = store.region.or(current.region);
         store.identity = store.identity.or(current.identity);
     }
-    let request = PutArchive::new(cluster, store, ScheduleChange::new(interval_ms, window_ms));
+    let request = PutArchive::new(cluster, store, schedule);
     admins
         .waiting(STORE_TIMEOUT)
         .call(async |admin| admin.enable_archive(&request).await)

@@ -66,7 +66,8 @@ impl<'o> Progress<'o> {
             bar.tick();
         } else if is_due(now, self.begun, self.reported) {
             self.reported = Some(now);
-            let pending = pending.map(|pending| format!(" ({pending} pending)")).unwrap_or_default();
+            let pending =
+                pending.map(|pending| pending_text(pending, self.max, now - self.begun)).unwrap_or_default();
             self.output.info(format_args!("waiting for {goal}{pending}"));
         }
     }
@@ -91,6 +92,14 @@ impl Drop for Progress<'_> {
     }
 }
 
+/// The rest is assumed to take as long for each slot as those that are done.
+fn pending_text(pending: u64, total: u64, elapsed: Duration) -> String {
+    match (elapsed.as_secs() * pending).checked_div(total - pending).filter(|seconds| *seconds > 0) {
+        Some(seconds) => format!(" ({pending} pending, about {seconds} s left)"),
+        None => format!(" ({pending} pending)"),
+    }
+}
+
 fn is_due(now: Instant, begun: Instant, reported: Option<Instant>) -> bool {
     match reported {
         None => now.duration_since(begun) >= FIRST_AFTER,
@@ -101,6 +110,12 @@ fn is_due(now: Instant, begun: Instant, reported: Option<Instant>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_remaining_time_is_shown_once_a_slot_is_done() {
+        let texts = [40, 30].map(|pending| pending_text(pending, 40, Duration::from_secs(20)));
+        assert_eq!(texts, [" (40 pending)", " (30 pending, about 60 s left)"]);
+    }
 
     #[test]
     fn only_long_waits_are_reported_at_intervals() {

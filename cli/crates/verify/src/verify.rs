@@ -98,10 +98,11 @@ pub async fn run(args: VerifyArgs, connection: &Connection, output: &Output) -> 
             || args.peers.is_some()
             || args.tls
             || args.kafka
-            || args.restore;
+            || args.restore
+            || args.tiering;
         if kinds != FaultKinds::default() || is_local_only {
             bail!(
-                "faults, --scale, --peers, --tls, --kafka and --restore are only supported on a new local hypercube; remove --endpoint \
+                "faults, --scale, --peers, --tls, --kafka, --restore and --tiering are only supported on a new local hypercube; remove --endpoint \
                  (HCUBE_ENDPOINT) and the Kubernetes options",
             );
         }
@@ -199,7 +200,12 @@ async fn run_faults(
     output: &Output,
 ) -> anyhow::Result<Report> {
     let connection = nemesis.connection().await;
-    let mut restore = if args.restore { Some(RestoreCheck::enable(dir).await?) } else { None };
+    let archive = if args.restore || args.tiering {
+        Some(RestoreCheck::enable(dir, args.tiering).await?)
+    } else {
+        None
+    };
+    let mut restore = archive.filter(|_| args.restore);
     let workload = Workload::start(args, seed, &connection, nemesis.begun()).await?;
     let duration_ms = u64::try_from(args.duration.as_millis())?;
     let begun_ms = nemesis.now_ms();

@@ -160,7 +160,7 @@ codes! {
     TooFewPeers = "too-few-peers", CONFLICT, Never, "Too few peers",
         "Fewer peers than replicas would remain. Reduce the replication factor first.";
     DrainLimit = "drain-limit", CONFLICT, Never, "Too many concurrent drains",
-        "The maximum number of members is being drained. Wait until one is removed, or cancel a drain.";
+        "Below feature level 5, two members can be drained at a time. Wait until one is removed, or cancel a drain.";
     DrainInProgress = "drain-in-progress", CONFLICT, Never, "Drain in progress",
         "Members cannot be added while another one is being drained. Wait until it is removed, or cancel its drain.";
     NotDraining = "not-draining", CONFLICT, Never, "Not draining",

@@ -4,6 +4,7 @@ use hcube_api::topics::{
     CreateTopic, NewTopic, PatchTopic, PurgeTopic, TopicDescription, TopicDetails, TopicList, TopicOverview,
     TopicPatch, TopicQuery, TopicSummary,
 };
+use hcube_api::usage::TopicSize;
 use hcube_api::{Code, media, paths};
 use hcube_core::topic::Name;
 use reqwest::header::CONTENT_TYPE;
@@ -56,6 +57,14 @@ impl Client {
     /// Those of [`Self::describe_topic`].
     pub async fn topic_details(&self, topic: &Name) -> Result<TopicDetails, Error> {
         self.execute(&ApiRequest::get(paths::topic(topic))).await?.json()
+    }
+
+    /// The bytes of each partition, and how many of them are in the archive only.
+    ///
+    /// # Errors
+    /// Those of [`Self::describe_topic`].
+    pub async fn topic_size(&self, topic: &Name) -> Result<TopicSize, Error> {
+        self.execute(&ApiRequest::get(paths::topic_size(topic))).await?.json()
     }
 
     /// Changes the retention of a topic, or adds partitions. An existing [`Producer`](crate::Producer) keeps using the old

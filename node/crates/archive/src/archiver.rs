@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::task::Poll;
 
+use futures_util::FutureExt as _;
+use futures_util::future::join;
 use hcube_core::ids::NodeId;
 use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveState};
 use hcube_protocol::archive::{ArchiveInput, ArchiveOutput, RoundAnswer};
@@ -10,13 +12,14 @@ use hcube_protocol::{Answer, Now};
 
 use crate::config::Config;
 use crate::fetch::{AbsentRecords, fetch};
-use crate::leader::{commands, fence, lead};
+use crate::leader::{commands, fence, lead, tiering};
 use crate::manifest::{ShardObjects, decode, encode};
 use crate::operation::{StoreRequest, StoreResult};
+use crate::remote::RemoteReads;
 use crate::store::ArchiveBucket;
 use crate::tasks::{LocalTask, TaskIo, run};
 use crate::upload::{UploadMemory, check_shared, upload};
-use crate::work::{POLL_MS, UploadOrder, WorkOrder, WorkReport};
+use crate::work::{POLL_MS, TieredUpload, UploadOrder, WorkOrder, WorkReport};
 
 /// Uploads the shards that its peer leads. With the leadership of the metadata, it also runs the rounds and sweeps.
 pub struct Archiver {
@@ -26,6 +29,7 @@ pub struct Archiver {
     upload: Option<RunningUpload>,
     memory: Rc<UploadMemory>,
     absent: Rc<AbsentRecords>,
+    remote: RemoteReads,
     /// Commands, probes and fetches, with their calls.
     calls: Vec<(u64, LocalTask<Answer>)>,
 }
@@ -65,8 +69,10 @@ fn respond(io: &TaskIo, call: u64, answer: Answer) {
 impl Archiver {
     /// The keys of objects depend on `seed`, so each process needs another one.
     pub fn new(config: Config, node: NodeId, seed: u64) -> Self {
+        let io = TaskIo::new(config, seed);
         Self {
-            io: TaskIo::new(config, seed),
+            remote: RemoteReads::new(&io),
+            io,
             node,
             leader: None,
             upload: None,
@@ -85,6 +91,7 @@ impl Archiver {
     ) -> ArchiverOutput {
         self.io.advance(now, results);
         inputs.into_iter().for_each(|input| self.input(input));
+        self.remote.run();
         self.leader.take_if(|(_, task)| run(task).is_ready());
         self.calls
             .retain_mut(|(call, task)| run(task).map(|answer| respond(&self.io, *call, answer)).is_pending());
@@ -112,6 +119,7 @@ impl Archiver {
         match input {
             ArchiveInput::View { meta, term } => {
                 self.follow(&meta.archive, term);
+                self.memory.tiers.borrow_mut().propose_confirmed(&self.io, &meta);
                 self.io.mailbox().meta = Some(meta);
             }
             ArchiveInput::Command { call, command } => {
@@ -132,6 +140,9 @@ impl Archiver {
             ArchiveInput::Fetch { call, shard, partition, offsets } => {
                 let fetched = fetch(self.io.clone(), self.absent.clone(), shard, partition, offsets);
                 self.calls.push((call, Box::pin(fetched)));
+            }
+            ArchiveInput::Read { token, shard, checkpoint, plan } => {
+                self.remote.begin(token, shard, checkpoint, plan)
             }
             ArchiveInput::Result { id, result } => self.io.peer_result(id, result),
             ArchiveInput::Urgent { shard, partitions } => {
@@ -154,7 +165,7 @@ impl Archiver {
                 let bucket = ArchiveBucket::new(&self.io, &duty.location);
                 let task: LocalTask<()> =
                     if is_fenced { Box::pin(fence::watch(bucket)) } else { Box::pin(lead(bucket)) };
-                (duty, task)
+                (duty, join(task, tiering::end_when_returned(self.io.clone())).map(drop).boxed_local())
             });
         }
     }
@@ -172,16 +183,17 @@ impl Archiver {
                 };
                 self.calls.push((call, Box::pin(probe)));
             }
-            WorkOrder::Upload(order) => self.upload(call, order, ShardObjects::new()),
-            WorkOrder::Replace(order, damaged) => self.upload(call, order, damaged),
+            WorkOrder::Upload(order) => self.upload(call, order, ShardObjects::new(), None),
+            WorkOrder::Replace(order, damaged) => self.upload(call, order, damaged, None),
+            WorkOrder::Tiered(order, damaged, tiered) => self.upload(call, order, damaged, Some(tiered)),
         }
     }
 
-    fn upload(&mut self, call: u64, order: UploadOrder, damaged: ShardObjects) {
+    fn upload(&mut self, call: u64, order: UploadOrder, damaged: ShardObjects, tiered: Option<TieredUpload>) {
         self.upload.take_if(|running| running.round != order.round);
         let running = self.upload.get_or_insert_with(|| RunningUpload {
             round: order.round,
-            task: Box::pin(upload(self.io.clone(), self.node, order, damaged, self.memory.clone())),
+            task: Box::pin(upload(self.io.clone(), self.node, order, damaged, tiered, self.memory.clone())),
             report: None,
             polls: Vec::new(),
         });

@@ -1,6 +1,7 @@
 //! A manifest together with its index: all that the archive has of a shard.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -34,7 +35,29 @@ pub(crate) struct ShardCatalog {
     indexed: Vec<IndexedExtent>,
 }
 
-async fn read_part<T>(
+/// The extent with an offset. It needs one block of the index at most.
+pub(crate) async fn find_extent(
+    ShardManifest { index, removed, added, .. }: &ShardManifest,
+    key: CopyKey,
+    offset: u64,
+    read_block: impl AsyncFnOnce(ObjectPart) -> Result<Rc<Vec<IndexedExtent>>>,
+) -> Result<Option<IndexedExtent>> {
+    // Both lists are in order.
+    let position = |all: &[IndexedExtent]| {
+        let at = all.partition_point(|(of, extent)| (*of, extent.end) <= (key, offset));
+        all.get(at).is_some_and(|(of, extent)| *of == key && extent.first <= offset).then_some(at)
+    };
+    let found = position(added).map(|at| added[at]);
+    let block = index.blocks.partition_point(|(of, first, _)| (*of, *first) <= (key, offset)).checked_sub(1);
+    let (None, Some(block)) = (found, block) else { return Ok(found) };
+    let extents = read_block(index.blocks[block].2).await?;
+    let is_kept = |at: &usize| {
+        u32::try_from(block * BLOCK_EXTENTS + at).is_ok_and(|at| removed.binary_search(&at).is_err())
+    };
+    Ok(position(&extents).filter(is_kept).map(|at| extents[at]))
+}
+
+pub(crate) async fn read_part<T>(
     bucket: &ArchiveBucket,
     shard: ShardId,
     part: ObjectPart,
@@ -79,21 +102,12 @@ impl ShardCatalog {
         key: CopyKey,
         offset: u64,
     ) -> Result<Option<(PartitionCopy, IndexedExtent)>> {
-        let ShardManifest { mut copies, index, removed, added, .. } =
-            read_part(bucket, shard, part, manifest::decode).await?;
-        let has_offset =
-            |(of, extent): &IndexedExtent| *of == key && (extent.first..extent.end).contains(&offset);
-        let mut found = added.into_iter().find(has_offset);
-        let block =
-            index.blocks.partition_point(|(of, first, _)| (*of, *first) <= (key, offset)).checked_sub(1);
-        if let (None, Some(block)) = (found, block) {
-            let extents: Vec<IndexedExtent> =
-                read_part(bucket, shard, index.blocks[block].2, manifest::decode).await?;
-            let is_kept = |at| u32::try_from(at).is_ok_and(|at| removed.binary_search(&at).is_err());
-            let kept = (block * BLOCK_EXTENTS..).zip(extents).filter(|(at, _)| is_kept(*at));
-            found = kept.map(|(_, extent)| extent).find(has_offset);
-        }
-        Ok(copies.remove(&key).zip(found))
+        let mut manifest: ShardManifest = read_part(bucket, shard, part, manifest::decode).await?;
+        let read_block = async |block| {
+            read_part::<Vec<IndexedExtent>>(bucket, shard, block, manifest::decode).await.map(Rc::new)
+        };
+        let found = find_extent(&manifest, key, offset, read_block).await?;
+        Ok(manifest.copies.remove(&key).zip(found))
     }
 
     /// Reads the state of a catalog that was just loaded.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::{ClusterId, ShardId};
 use hcube_metadata::archive::{ArchiveCause, ArchiveState, ArchiveSummary, RestorePoint};
 use hcube_protocol::PartitionId;
@@ -57,6 +58,18 @@ pub struct Checkpoint {
     /// The shard that was scrubbed last, and the running time at which that began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) scrubbed: Option<(ShardId, u64)>,
+    /// Set while records may be in the archive only. A takeover keeps it by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_retention_ms: Option<u64>,
+    /// With tiering: the slots whose copies may have another history above their tiered ends. Their next upload cuts them there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) uncut: BTreeSet<ShardId>,
+    /// Whether a slot may have returned to an earlier manifest since the last complete checkpoint. The floor waits for the next one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_anchor: bool,
+    /// The first complete checkpoints after that, as long as they are above the floor. They are roots of the sweep.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) anchors: Vec<RestorePoint>,
     /// Only in a [draft](Self::is_draft).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gaps: Option<RestoreGaps>,
@@ -138,9 +151,21 @@ impl Checkpoint {
     pub(crate) fn complete(&mut self) {
         self.newest = Some(self.point());
         self.floor = self.floor.or(self.newest);
+        self.anchors.retain(|anchor| self.floor.is_some_and(|floor| floor.number < anchor.number));
+        self.anchors.extend(self.newest.filter(|_| std::mem::take(&mut self.lacks_anchor)));
         if std::mem::take(&mut self.is_repairing) {
             self.intact_from = self.newest;
         }
+    }
+
+    /// Makes the next uploads of these shards begin again. With tiering, the slots keep what they may no longer have.
+    pub(crate) fn reset(&mut self, shards: &BTreeSet<ShardId>, is_tiered: bool) {
+        self.uncut.extend(shards.iter().filter(|shard| self.shards.contains_key(shard)));
+        let keeps = is_tiered && !failpoints::is_enabled(Failpoint::TieredManifestDropped);
+        for shard in self.uncut.extract_if(.., |shard| !keeps || *shard == ShardId::META) {
+            self.shards.remove(&shard);
+        }
+        self.lacks_anchor |= !self.uncut.is_empty();
     }
 
     /// Whether it is the plan of a restore. That is only in the metadata, and has neither an id nor a time.

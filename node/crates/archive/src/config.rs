@@ -19,6 +19,8 @@ pub struct Config {
     pub upload_ms_min: u64,
     /// Running time in which the scrub reads all slots once, unless they are too large for that.
     pub scrub_ms: u64,
+    /// Memory for downloaded records. Downloads in progress take as much again, and indexes half of it.
+    pub cache_bytes: usize,
 }
 
 impl Default for Config {
@@ -32,6 +34,7 @@ impl Default for Config {
             erase_ms: 7 * 86_400_000,
             upload_ms_min: 10_000,
             scrub_ms: 7 * 86_400_000,
+            cache_bytes: 32 << 20,
         }
     }
 }

@@ -55,7 +55,8 @@ pub(crate) async fn fetch(
 fn source(io: &TaskIo, shard: ShardId) -> Option<(ArchiveBucket, ObjectPart)> {
     let state = &io.meta().archive;
     let settings = state.settings.as_ref().filter(|_| !state.is_fenced() && !state.reset.contains(&shard))?;
-    let last = Checkpoint::last_of(state).ok().filter(|last| !last.is_draft())?;
+    let last =
+        Checkpoint::last_of(state).ok().filter(|last| !last.is_draft() && !last.uncut.contains(&shard))?;
     let bucket = ArchiveBucket::new(io, &settings.location);
     bucket.sentinel.set(state.summary.number);
     Some((bucket, last.shards.get(&shard)?.manifest))

@@ -5,7 +5,7 @@ mod download;
 mod holes;
 pub(crate) mod inspect;
 pub(crate) mod plan;
-mod records;
+pub(crate) mod records;
 mod selection;
 mod takeover;
 

@@ -9,6 +9,7 @@ mod presence;
 mod round;
 mod scrub;
 pub(crate) mod sweep;
+pub(crate) mod tiering;
 
 use std::collections::BTreeSet;
 
@@ -104,7 +105,7 @@ impl Rounds<'_> {
                 self.confirm(&state, settings).await
             } else if self.findings.is_unreported() {
                 self.report_damage(&state, settings).await
-            } else if is_requested || self.due_ms <= self.io().now().mono_ms {
+            } else if is_requested || self.is_due() {
                 // An administrator is looking, so a sweep checks the old restore points too.
                 self.swept_ms.take_if(|_| is_requested);
                 self.round(&state, settings).await
@@ -130,6 +131,13 @@ impl Rounds<'_> {
                 self.io().sleep(wait_ms).await;
             }
         }
+    }
+
+    fn is_due(&self) -> bool {
+        let now_ms = self.io().now().mono_ms;
+        self.due_ms <= now_ms
+            || self.counted_ms + tiering::MOVING_INTERVAL_MS <= now_ms
+                && tiering::is_moving(&self.io().meta())
     }
 
     /// Returns how long to wait.
@@ -192,7 +200,8 @@ impl Rounds<'_> {
             // Only damage is a finding.
             let ChainNote::Damaged(shard, object) = note else { continue };
             if self.notes.insert(note) {
-                let damage = self.bucket.damaged(&object.key(shard), "has failed `hcube archive verify`");
+                let damage =
+                    self.bucket.damaged(&object.key(shard), "has failed a read, or `hcube archive verify`");
                 self.findings.add(shard, Some(object), damage);
             } else if self.findings.is_repaired() && self.bucket.delete(&note.key()).await.is_err() {
                 // Sweeps report a store that deletes nothing.

@@ -63,7 +63,7 @@ pub(crate) fn within(row: Row, first: u64, end: u64) -> Option<Row> {
 }
 
 /// The rows that cover an extent. The first batch may begin with deleted records.
-fn decode_rows((key, extent): &IndexedExtent, bytes: Bytes) -> Option<Vec<Row>> {
+pub(crate) fn decode_rows((key, extent): &IndexedExtent, bytes: Bytes) -> Option<Vec<Row>> {
     let mut reader = Reader::new(bytes);
     let mut rows = Vec::new();
     let mut next = extent.first;

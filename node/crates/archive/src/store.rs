@@ -44,6 +44,8 @@ pub(crate) struct ArchiveBucket {
     pub io: TaskIo,
     pub location: Arc<ArchiveLocation>,
     pub retries: RetryLimits,
+    /// Whether each object is read after its put. It may become the only copy.
+    pub reads_back: bool,
     /// The number of a checkpoint that exists, or 0. While the store denies that one too, no object counts as missing.
     pub sentinel: Rc<Cell<u64>>,
     /// The monotonic time of the last answer.
@@ -64,6 +66,7 @@ impl ArchiveBucket {
             io: io.clone(),
             location: Arc::new(location.clone()),
             retries: RetryLimits::ROUND,
+            reads_back: false,
             sentinel: Rc::default(),
             answered_ms: Rc::default(),
         }
@@ -213,6 +216,10 @@ impl ArchiveBucket {
     /// Creates an object with a random key.
     pub async fn put(&self, key: &str, bytes: &Bytes) -> Result<()> {
         let is_written = self.create(key, bytes).await?;
+        if is_written && self.reads_back && self.compare(key, bytes).await? != Some(true) {
+            return Err(ArchiveCause::Unavailable
+                .with(format!("{}/{key} does not return what was written; check the store", self.url())));
+        }
         is_written.then_some(()).ok_or_else(|| self.failed("write", key, Err(StoreError::AlreadyExists)))
     }
 

@@ -39,6 +39,7 @@ fn order(cluster: u128, at_ms: Option<u64>, mode: RestoreMode) -> RestoreOrder {
         pinned: None,
         skips_wait: false,
         accepts_loss: false,
+        local_retention_ms: None,
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod copy;
 pub(crate) mod repack;
 mod replace;
 mod slot;
+mod tiers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,15 +16,19 @@ use hcube_core::ids::{NodeId, ShardId};
 use hcube_metadata::archive::ArchiveCause;
 use hcube_protocol::PartitionId;
 use hcube_protocol::archive::CapturedState;
+use hcube_protocol::command::TierSource;
+use hcube_protocol::slot::SlotStateMachine;
 
 use self::capture::ShardCapture;
 use self::slot::SlotUpload;
+use self::tiers::PendingTiers;
 use crate::catalog::ShardCatalog;
 use crate::checkpoint::{Checkpoint, ShardEntry};
+use crate::leader::tiering::is_moving;
 use crate::manifest::ShardObjects;
-use crate::store::ArchiveBucket;
+use crate::store::{ArchiveBucket, split_damage};
 use crate::tasks::{Result, TaskIo};
-use crate::work::{UploadOrder, UploadedShard, WorkReport};
+use crate::work::{TieredUpload, UploadOrder, UploadedShard, WorkReport};
 use crate::writer::ObjectWriter;
 
 /// Shards that are uploaded at a time. Each has one object in memory.
@@ -40,12 +45,14 @@ pub(crate) struct UploadMemory {
     pub urgent: RefCell<BTreeMap<ShardId, BTreeSet<PartitionId>>>,
     /// The damaged objects that repacking has found.
     found: RefCell<ShardObjects>,
+    pub tiers: RefCell<PendingTiers>,
 }
 
 struct PeerUpload {
     bucket: ArchiveBucket,
     order: UploadOrder,
     damaged: ShardObjects,
+    tiered: Option<TieredUpload>,
     memory: Rc<UploadMemory>,
     began_ms: u64,
     deadline_ms: u64,
@@ -65,9 +72,11 @@ pub(crate) async fn upload(
     node: NodeId,
     order: UploadOrder,
     mut damaged: ShardObjects,
+    tiered: Option<TieredUpload>,
     memory: Rc<UploadMemory>,
 ) -> WorkReport {
-    let bucket = ArchiveBucket::new(&io, &order.settings.location);
+    let mut bucket = ArchiveBucket::new(&io, &order.settings.location);
+    bucket.reads_back = tiered.is_some();
     bucket.sentinel.set(order.number.saturating_sub(1));
     memory.found.borrow_mut().retain(|shard, _| order.shards.contains_key(shard));
     for (shard, objects) in &*memory.found.borrow() {
@@ -90,6 +99,7 @@ pub(crate) async fn upload(
         bucket,
         order,
         damaged,
+        tiered,
         memory,
         began_ms,
         deadline_ms,
@@ -114,6 +124,7 @@ impl PeerUpload {
             if urgent.is_some()
                 || due_ms <= io.now().mono_ms
                 || io.meta().archive.requested >= self.order.number
+                || is_moving(&io.meta())
             {
                 return self.queue.borrow_mut().remove(urgent.unwrap_or(0));
             }
@@ -145,6 +156,28 @@ impl PeerUpload {
         }
     }
 
+    /// The catalog to continue. With tiering, it is the one that lacks least of what the slot may no longer have.
+    async fn slot_catalog(&self, shard: ShardId, slot: &SlotStateMachine) -> Result<ShardCatalog> {
+        let ordered = self.catalog(shard).await;
+        let Some(tiered) = &self.tiered else { return ordered };
+        let mut is_uncut = tiered.uncut.contains(&shard);
+        // The leader first has to report a damaged manifest, so that the floor stops.
+        let mut catalog = if is_uncut { split_damage(ordered)?.unwrap_or_default() } else { ordered? };
+        let last = Checkpoint::last_of(&self.bucket.io.meta().archive)?;
+        let lacking = tiers::lacking(&catalog, slot);
+        if lacking > 0
+            && (is_uncut || last.lacks_anchor)
+            && let Some(earlier) = tiers::earlier_catalog(&self.bucket, shard, slot).await?
+            && tiers::lacking(&earlier, slot) < lacking
+        {
+            (catalog, is_uncut) = (earlier, true);
+        }
+        if is_uncut {
+            tiers::cut(&mut catalog, slot);
+        }
+        Ok(catalog)
+    }
+
     async fn upload_shard(
         &self,
         capture: &mut ShardCapture,
@@ -152,7 +185,10 @@ impl PeerUpload {
     ) -> Result<UploadedShard> {
         let shard = capture.shard;
         let (tip, state) = capture.take().await?;
-        let mut catalog = self.catalog(shard).await?;
+        let mut catalog = match &state {
+            CapturedState::Metadata(_) => self.catalog(shard).await?,
+            CapturedState::Slot(slot) => self.slot_catalog(shard, slot).await?,
+        };
         // A second copy may lack records that the old hypercube replaced after the restore point.
         let first_index =
             self.bucket.io.meta().archive.source.as_ref().map_or(0, |source| source.first_index);
@@ -185,6 +221,15 @@ impl PeerUpload {
                 (tip.index, found.into_values().next().or(gap), upload.pending_bytes())
             }
         };
+        let ends = match (&state, &self.tiered) {
+            (CapturedState::Slot(slot), Some(TieredUpload { id, .. })) => tiers::new_ends(
+                &self.bucket.io.meta(),
+                slot,
+                &catalog,
+                TierSource { id: *id, checkpoint: self.order.number },
+            ),
+            _ => None,
+        };
         let (stored, state_bytes) = match catalog.stored.filter(|stored| stored.version == version) {
             Some(unchanged) => (unchanged, 0),
             None => {
@@ -199,6 +244,7 @@ impl PeerUpload {
         let entry =
             ShardEntry { term: tip.term, index: tip.index, bytes: catalog.bytes(), manifest: stored.part };
         self.memory.catalogs.borrow_mut().insert(shard, catalog);
+        self.memory.tiers.borrow_mut().add(shard, entry, ends);
         Ok(UploadedShard { entry, gap, pending_bytes, state_bytes })
     }
 }

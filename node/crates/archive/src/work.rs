@@ -1,6 +1,6 @@
 //! The messages between archivers. New variants go to the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hcube_core::ids::{NodeId, ShardId};
 use hcube_metadata::archive::{ArchiveLocation, ArchiveProblem, ArchiveSettings};
@@ -23,6 +23,16 @@ pub(crate) enum WorkOrder {
     Upload(UploadOrder),
     /// The same, and replaces these objects. Needs [`hcube_core::feature::ARCHIVE_REPAIR`].
     Replace(UploadOrder, ShardObjects),
+    /// The same with tiering. Needs [`hcube_core::feature::TIERING`].
+    Tiered(UploadOrder, ShardObjects, TieredUpload),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TieredUpload {
+    /// That of the tiering.
+    pub id: u64,
+    /// See [`Checkpoint::uncut`](crate::Checkpoint).
+    pub uncut: BTreeSet<ShardId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

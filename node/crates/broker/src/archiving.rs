@@ -2,9 +2,11 @@
 
 mod captures;
 
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use hcube_protocol::Action;
 use hcube_protocol::archive::{ArchiveInput, ArchiveOutput, PeerResult, RoundAnswer, RoundStep};
+use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Answer, Request};
 
 use self::captures::{Captures, tips};
@@ -38,8 +40,7 @@ impl Archiving {
 
     fn send_view(&mut self, cx: &mut Context<'_>) {
         self.is_used = true;
-        let term = cx.replicas.ready_term(ShardId::META);
-        cx.actions.push(Action::Archive(ArchiveInput::View { meta: cx.env.meta.clone(), term }));
+        cx.send_archiver_view();
     }
 
     pub fn serve(&mut self, cx: &mut Context<'_>, call: CallId) {
@@ -60,6 +61,14 @@ impl Archiving {
                 is_intact: self.captures.release(cx, round),
                 time_ms: cx.replicas.time_ms(cx.env, ShardId::META),
             },
+            RoundStep::Returned { id, turn } => {
+                let is_known =
+                    cx.env.meta.archive.tiering.is_some_and(|own| (own.id, own.turn) == (id, turn));
+                let is_local = cx.replicas.slots().values().all(|replica| !replica.may_store_remote);
+                RoundAnswer::Returned(
+                    is_known && is_local || failpoints::is_enabled(Failpoint::DisabledWithRemoteRecords),
+                )
+            }
             RoundStep::Confirm { round, shard } => return self.captures.confirm(cx, call, round, shard),
             RoundStep::Work(body) => {
                 self.captures.keep();
@@ -90,6 +99,20 @@ impl Archiving {
                 cx.call(Origin::Archiver(id), *request, timeout_ms)
             }
             ArchiveOutput::Capture { round, shard, order } => self.captures.execute(cx, round, shard, order),
+            ArchiveOutput::Tier { shard, term, ends } => {
+                if cx.replicas.ready_term(shard) == Some(term) {
+                    // The next round repeats a proposal that is dropped.
+                    let _dropped = cx.replicas.propose_command(shard, &SlotCommand::Tier(ends), None);
+                }
+            }
+            ArchiveOutput::Deleted { shard, partition, before } => {
+                if cx.replicas.is_ready_leader(shard) {
+                    let command = SlotCommand::LogStart { partition, offset: before, messages: None };
+                    // So it does with this one.
+                    let _dropped = cx.replicas.propose_command(shard, &command, None);
+                }
+            }
+            ArchiveOutput::Read { .. } => unreachable!("the peer passes it to its reader"),
         }
     }
 }

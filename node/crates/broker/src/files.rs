@@ -2,6 +2,7 @@
 
 pub(crate) mod compaction;
 mod erasure;
+mod eviction;
 mod flush;
 mod freeing;
 pub(crate) mod retention;
@@ -45,6 +46,7 @@ impl Files {
         match notice {
             PeerNotice::Tick => {
                 self.flushes.lacks_space = cx.env.disk_full || self.lacks_space();
+                eviction::tick(cx, &mut self.flushes);
                 self.flushes.schedule_merges(cx);
                 self.flushes.start_next_flush(cx);
                 self.compactions.advance_compaction(cx, &mut self.flushes, &self.snapshots);
@@ -127,8 +129,8 @@ impl Files {
     }
 
     pub fn disk_status(&self, cx: &Context<'_>) -> DiskStatus {
-        let partitions = cx.replicas.slots().values().flat_map(|replica| replica.slot.partitions());
-        let record_bytes = partitions.map(|(_, state)| state.remaining_bytes()).sum();
+        let record_bytes =
+            cx.replicas.slots().values().map(|replica| replica.slot.local_and_remote_bytes().0).sum();
         DiskStatus { space: cx.env.disk_space, record_bytes, is_full: cx.env.disk_full || self.lacks_space() }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod proposals;
 mod raft;
 pub(crate) mod replicas;
 mod restart;
+pub(crate) mod tiers;
 
 pub mod start;
 pub(crate) mod step;

@@ -77,26 +77,36 @@ impl Monitor {
             Some(id) => Some((Some(cx.env.meta.topic_by_id(*id)?.name.clone()), *volume)),
             None => Some((None, *volume)),
         };
+        let (all, remote) = stored(cx);
+        let remote = remote.0.iter().filter(|_| cx.env.meta.archive.tiering.is_some()).filter_map(named);
         TopicVolumes {
-            stored: stored(cx).0.iter().filter_map(named).collect(),
+            stored: all.0.iter().filter_map(named).collect(),
+            remote_bytes: remote.map(|(name, volume)| (name, volume.bytes)).collect(),
             published: self.published.0.iter().filter_map(named).collect(),
         }
     }
 }
 
-/// The topics with the largest partitions get the entries.
-fn stored(cx: &Context<'_>) -> Volumes {
+/// All messages, and the bytes in the archive only. The topics with the largest partitions get the entries.
+fn stored(cx: &Context<'_>) -> (Volumes, Volumes) {
     let mut partitions = Vec::new();
     for (_, replica) in cx.replicas.slots().iter().filter(|(shard, _)| cx.replicas.is_ready_leader(**shard)) {
         for (partition, state) in replica.slot.partitions() {
             let messages = state.messages(&(state.log_start()..state.next_offset()));
-            partitions.push((partition.0, MessageVolume { messages, bytes: state.remaining_bytes() }));
+            partitions.push((
+                partition.0,
+                MessageVolume { messages, bytes: state.remaining_bytes() },
+                state.tiers().remote_bytes,
+            ));
         }
     }
-    partitions.sort_by_key(|(_, volume)| Reverse(volume.bytes));
-    let mut volumes = Volumes::default();
-    partitions.into_iter().for_each(|(topic, volume)| volumes.add(topic, volume));
-    volumes
+    partitions.sort_by_key(|(_, volume, _)| Reverse(volume.bytes));
+    let (mut all, mut remote) = (Volumes::default(), Volumes::default());
+    for (topic, volume, bytes) in partitions {
+        all.add(topic, volume);
+        remote.add(topic, MessageVolume { messages: 0, bytes });
+    }
+    (all, remote)
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use hcube_consensus::Ready;
 use hcube_core::ids::NodeId;
 use hcube_log::{LogPosition, Recovery};
 use hcube_metadata::MemberAddresses;
-use hcube_protocol::{Action, Event, Frame, Now, ReadToken};
+use hcube_protocol::archive::ArchiveOutput;
+use hcube_protocol::{Action, Event, Frame, Now};
 
 use self::components::Components;
 use crate::Config;
@@ -112,13 +113,9 @@ impl Peer {
                 parts.repair.checks.log_renewed();
                 parts.files.disk_event(&mut kernel.context(), event);
             }
-            Event::ReadDone { token, result } => {
-                let cx = &mut kernel.context();
-                match token {
-                    ReadToken::Call(id) => parts.reads.read_done(cx, id, result),
-                    ReadToken::Retention(id) => parts.files.retention.search_read(cx, id, result),
-                    ReadToken::Capture(id) => parts.archiving.captures.read_done(cx, id, result),
-                }
+            Event::ReadDone { token, result } => parts.read_done(&mut kernel.context(), token, result),
+            Event::Archive(ArchiveOutput::Read { token, result }) => {
+                parts.downloaded(&mut kernel.context(), token, result)
             }
             Event::Flushed { .. }
             | Event::Compacted(_)

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hcube_core::ids::ShardId;
 use hcube_protocol::command::SlotCommand;
 use hcube_protocol::request::{Answer, Pull, Request, StartPosition, StoredBatch};
-use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
+use hcube_protocol::{PartitionId, ReadError, ReadToken};
 
 use self::copies::{fetch_error, fetched};
 use self::rules::{PullStep, is_beyond_replica, needs_leader, pull_step, pulled, read_result_step};
@@ -92,7 +92,7 @@ impl Reads {
                 cx.calls.set_state(id, CallState::Disk);
                 // The wait time of the poll no longer applies: there are records to read.
                 cx.calls.wake_at(id, u64::MAX);
-                cx.actions.push(Action::Read { token: ReadToken::Call(id), plan });
+                cx.read(shard, ReadToken::Call(id), plan);
             }
             Ok(PullStep::Poll { from }) => self.poll(cx, id, from),
             Ok(PullStep::Confirm) => {

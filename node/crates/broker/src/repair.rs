@@ -5,6 +5,7 @@
 //! that went back, and a replica that fails its `comparisons`. What no replica has is listed by a `survey`, and ends among the `losses`.
 
 mod archived;
+mod backfill;
 mod checks;
 mod comparisons;
 mod copies;
@@ -28,6 +29,7 @@ use hcube_protocol::Now;
 use hcube_protocol::damage::{DamageReport, DiskPart, LostRecords, RecoveryReport, RepairEvent, RepairOrder};
 use hcube_protocol::request::{Answer, Request};
 
+pub(crate) use self::archived::archive_lacks;
 use self::checks::PartChecks;
 use self::comparisons::Comparisons;
 use self::logs::{LogRepairs, untrusted};

@@ -8,6 +8,8 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
 use serde::{Deserialize, Serialize};
 
+use crate::tiering::Tiering;
+
 /// Longest text in a location or a problem.
 const TEXT_BYTES_MAX: usize = 2_000;
 
@@ -184,6 +186,9 @@ pub struct ArchiveState {
     pub is_retention_paused: bool,
     /// Set for ever if the hypercube began with a restore.
     pub source: Option<RestoreSource>,
+    /// A section of its own in a snapshot.
+    #[serde(skip)]
+    pub tiering: Option<Tiering>,
 }
 
 /// A change of the [`ArchiveState`]. One with a `version` is refused at any other. New variants go to the end.
@@ -208,6 +213,10 @@ pub enum ArchiveChange {
     Request,
     /// Ends the pauses.
     Resume,
+    /// The ID only counts if tiering begins. This and the next one exist from [`hcube_core::feature::TIERING`] on.
+    LocalRetention { id: u64, local_retention_ms: Option<u64> },
+    /// All replicas have had their records back in this turn.
+    EndTiering { id: u64, turn: u64 },
 }
 
 impl ArchiveState {
@@ -243,8 +252,29 @@ impl ArchiveState {
             {
                 return false;
             }
+            // The archive has the only copy of some records.
+            ArchiveChange::Disable if self.tiering.is_some() => return false,
+            ArchiveChange::Begin { settings, .. }
+                if self.tiering.is_some()
+                    && self.settings.as_ref().is_some_and(|own| own.location != settings.location) =>
+            {
+                return false;
+            }
+            ArchiveChange::LocalRetention { id, local_retention_ms } => {
+                return self.set_local_retention(id, local_retention_ms);
+            }
+            ArchiveChange::EndTiering { id, turn } => {
+                return self.tiering.take_if(|tiering| (tiering.id, tiering.turn) == (id, turn)).is_some();
+            }
             ArchiveChange::Begin { settings, number, checkpoint, .. } => {
-                *self = Self { settings: Some(settings), number, checkpoint, ..self.disabled() };
+                *self = Self {
+                    settings: Some(settings),
+                    number,
+                    checkpoint,
+                    tiering: self.tiering,
+                    ..self.disabled()
+                };
+                self.doubt_below(number);
             }
             ArchiveChange::Configure { settings, .. } => self.settings = Some(settings),
             ArchiveChange::Disable => *self = self.disabled(),
@@ -259,6 +289,7 @@ impl ArchiveState {
             ArchiveChange::Damage { shards, damage, .. } => {
                 self.reset.extend(shards);
                 self.damage = Some(damage);
+                self.doubt_below(self.number + 1);
                 self.is_floor_paused = true;
             }
             ArchiveChange::Request => {
@@ -286,6 +317,7 @@ impl ArchiveState {
         if self.settings.is_some() && !failpoints::is_enabled(Failpoint::CopyKeptAfterLoss) {
             self.version += 1;
             self.reset.extend(shards);
+            self.doubt_below(self.number + 1);
             self.is_floor_paused = true;
         }
     }

@@ -22,6 +22,7 @@ pub mod rebalancer;
 mod replicas;
 pub mod settings;
 mod snapshot;
+pub mod tiering;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -17,11 +17,23 @@ use crate::placement::{
 /// Limits for concurrent replica moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoveLimits {
-    /// Number of slots that may move at the same time. Slots with a lost voter may use the same number again, so that
+    /// Number of slots that may move to one peer at the same time. Slots with a lost voter may use the same number again, so that
     /// blocked moves do not delay their repair.
     pub slots_max: usize,
     /// Maximum number of changes proposed at once.
     pub changes_max: usize,
+}
+
+impl MoveLimits {
+    /// With tiering, a move copies little.
+    #[must_use]
+    pub fn of(meta: &Meta) -> Self {
+        if meta.archive.evicting().is_some() {
+            Self { slots_max: 32, ..Self::default() }
+        } else {
+            Self::default()
+        }
+    }
 }
 
 impl Default for MoveLimits {
@@ -193,8 +205,14 @@ fn replica_moves(meta: &Meta, target: &TargetPlacement, slots_max: usize) -> Vec
     if meta.paused {
         return Vec::new();
     }
-    let in_flight = meta.placement.iter().filter(|placement| !placement.settled).count();
-    let mut due: Vec<(Urgency, Change)> = Vec::new();
+    let mut in_flight: BTreeMap<Option<NodeId>, usize> = BTreeMap::new();
+    for placement in meta.placement.iter().filter(|placement| !placement.settled) {
+        let is_new = |node: &NodeId| placement.previous_voters.iter().all(|voter| voter.node != *node);
+        for receiver in receivers(placement.voting_nodes().filter(is_new)) {
+            *in_flight.entry(receiver).or_default() += 1;
+        }
+    }
+    let mut due: Vec<(Urgency, Vec<Option<NodeId>>, Change)> = Vec::new();
     let mut changes = Vec::new();
     for ((shard, placement), (desired, readers)) in slots(meta).zip(target.slots.iter().zip(&target.readers))
     {
@@ -211,17 +229,28 @@ fn replica_moves(meta: &Meta, target: &TargetPlacement, slots_max: usize) -> Vec
             leader: interim_leader(meta, placement, &desired.replicas, desired.leader),
         };
         if placement.settled {
-            due.push((urgency(meta, placement), change));
+            let new = desired.replicas.iter().copied().filter(|node| !placement.votes(*node));
+            due.push((urgency(meta, placement), receivers(new), change));
         } else {
             // The slot is moving to an outdated target. Redirect it without waiting.
             changes.push(change);
         }
     }
-    due.sort_by_key(|(urgency, _)| *urgency);
+    due.sort_by_key(|(urgency, ..)| *urgency);
     let room = |urgency| slots_max * if urgency == Urgency::Lost { 2 } else { 1 };
-    let due = due.into_iter().zip(in_flight..).take_while(|((urgency, _), moving)| *moving < room(*urgency));
-    changes.extend(due.map(|((_, change), _)| change));
+    for (urgency, receivers, change) in due {
+        if receivers.iter().all(|receiver| in_flight.get(receiver).copied().unwrap_or(0) < room(urgency)) {
+            receivers.into_iter().for_each(|receiver| *in_flight.entry(receiver).or_default() += 1);
+            changes.push(change);
+        }
+    }
     changes
+}
+
+/// The peers whose limit a move uses. All moves without a new voter share one.
+fn receivers(new_voters: impl Iterator<Item = NodeId>) -> Vec<Option<NodeId>> {
+    let nodes: Vec<_> = new_voters.map(Some).collect();
+    if nodes.is_empty() { vec![None] } else { nodes }
 }
 
 /// Whether the desired placement of a slot equals the target.

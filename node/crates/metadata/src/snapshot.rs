@@ -79,6 +79,13 @@ const SECTIONS: &[Section] = &[
                 .map(|quotas| Arc::make_mut(&mut meta.accounts).quotas = Arc::new(quotas))
         },
     },
+    Section {
+        is_used: |meta| meta.archive.tiering.is_some(),
+        write: |meta, out| write_postcard(out, &meta.archive.tiering),
+        read: |meta, reader| {
+            read_postcard(reader).map(|tiering| Arc::make_mut(&mut meta.archive).tiering = tiering)
+        },
+    },
 ];
 
 impl Meta {

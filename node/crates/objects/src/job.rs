@@ -63,6 +63,24 @@ pub async fn settings_of(
     settings.check().map(|()| settings)
 }
 
+/// The local retention after a takeover. Without a given one it is that of the archive, whose messages may not fit on the disks.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn local_retention_of(
+    stores: &ObjectStores,
+    location: ArchiveLocation,
+    change: ScheduleChange,
+) -> Result<Option<u64>, ArchiveProblem> {
+    if change.local_retention_ms.is_some() {
+        return Ok(change.local_retention_or(None));
+    }
+    match run_job(stores, || jobs::list(Config::default(), location, 0), |_| {}).await {
+        Err(problem) if problem.cause == ArchiveCause::NoRestorePoint => Ok(None),
+        listing => Ok(listing?.local_retention_ms),
+    }
+}
+
 fn drive<T>(
     stores: &ObjectStores,
     mut job: ArchiveJob<T>,

@@ -15,5 +15,5 @@ mod tests;
 mod transport;
 
 pub use convert::{address_of, failure_of, location_of};
-pub use job::{run_job, settings_of};
+pub use job::{local_retention_of, run_job, settings_of};
 pub use stores::ObjectStores;

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use hcube_core::ids::ShardId;
 use hcube_metadata::Meta;
 
-use crate::PartitionId;
+use crate::command::TieredEnds;
 pub use crate::request::archiving::{ArchiveCommand, ArchiveOutcome, RoundAnswer, RoundStep, ShardTip};
 use crate::request::{Answer, Error, Request, StoredBatch};
 use crate::slot::{CompactionState, SlotStateMachine};
+use crate::{PartitionId, ReadPlan, ReadToken};
 
 /// The state of a shard at its [`ShardTip`].
 #[derive(Debug)]
@@ -43,6 +44,8 @@ pub enum ArchiveInput {
     Work { call: u64, body: Bytes },
     /// A [`RoundStep::Fetch`].
     Fetch { call: u64, shard: ShardId, partition: PartitionId, offsets: Range<u64> },
+    /// Downloads the remote sources of a plan. They are in the checkpoints from this number on.
+    Read { token: ReadToken, shard: ShardId, checkpoint: u64, plan: ReadPlan },
     /// The result of the output with this ID.
     Result { id: u64, result: PeerResult },
     /// Deletions wait until these partitions are read.
@@ -61,9 +64,46 @@ pub enum PeerResult {
 /// Output of an archiver.
 #[derive(Debug)]
 pub enum ArchiveOutput {
-    Respond { call: u64, answer: Box<Answer> },
-    Request { id: u64, request: Box<Request>, timeout_ms: u64 },
-    Capture { round: u64, shard: ShardId, order: CaptureOrder },
+    Respond {
+        call: u64,
+        answer: Box<Answer>,
+    },
+    Request {
+        id: u64,
+        request: Box<Request>,
+        timeout_ms: u64,
+    },
+    Capture {
+        round: u64,
+        shard: ShardId,
+        order: CaptureOrder,
+    },
+    /// The result of [`ArchiveInput::Read`]. The plan has no remote source any more.
+    Read {
+        token: ReadToken,
+        result: Result<ReadPlan, RemoteError>,
+    },
+    /// For the leader of a slot to propose, if it still has this term.
+    Tier {
+        shard: ShardId,
+        term: u64,
+        ends: TieredEnds,
+    },
+    /// The archive shows that the records below an offset were deleted. The slot has forgotten that in a recovery.
+    Deleted {
+        shard: ShardId,
+        partition: PartitionId,
+        before: u64,
+    },
+}
+
+/// Why remote records were not read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RemoteError {
+    /// A later read may succeed.
+    Unavailable(String),
+    /// The last checkpoint cannot supply these offsets.
+    Lacking { shard: ShardId, partition: PartitionId, offsets: Range<u64> },
 }
 
 /// What an archiver does with the capture of a shard.

@@ -90,6 +90,8 @@ pub enum SlotCommand {
     Lost(LostEntries),
     /// Tag 16: ends a loss, after the metadata has recorded it. Encoded with postcard.
     Resume(Resumption),
+    /// From [`hcube_core::feature::TIERING`] on.
+    Tier(TieredEnds),
 }
 
 /// What is known about entries that are gone.
@@ -222,6 +224,22 @@ impl From<&GroupSettings> for GroupRules {
     }
 }
 
+/// A confirmed checkpoint has the records of these partitions up to these offsets, and no transaction can abort them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TieredEnds {
+    pub source: TierSource,
+    pub ends: Vec<(PartitionId, u64)>,
+}
+
+/// What the tiered ends of a slot refer to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TierSource {
+    /// See [`hcube_metadata::tiering::Tiering::id`].
+    pub id: u64,
+    /// The number of the checkpoint.
+    pub checkpoint: u64,
+}
+
 /// The previous registration of a publisher that registers again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PreviousRegistration {
@@ -320,6 +338,9 @@ impl SlotCommand {
                 out.u64(*number);
             }
             Self::Lost(lost) => out = postcard::to_extend(&(15u8, lost), out).expect("losses can be encoded"),
+            Self::Tier(ends) => {
+                out = postcard::to_extend(&(17u8, ends), out).expect("offsets can be encoded")
+            }
             Self::Resume(resumption) => {
                 out = postcard::to_extend(&(16u8, resumption), out).expect("losses can be encoded")
             }
@@ -404,6 +425,11 @@ impl SlotCommand {
                 return postcard::from_bytes(&reader.rest())
                     .map(Self::Resume)
                     .map_err(|_| DecodeError::Invalid("loss"));
+            }
+            17 => {
+                return postcard::from_bytes(&reader.rest())
+                    .map(Self::Tier)
+                    .map_err(|_| DecodeError::Invalid("tiered ends"));
             }
             tag => return Err(DecodeError::Unknown { what: "slot command", value: tag.into() }),
         };

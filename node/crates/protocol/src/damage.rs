@@ -20,6 +20,8 @@ use crate::{BatchSource, FlushInput, PartitionId};
 pub enum DiskPart {
     Log,
     File(SortedFileId),
+    /// Has the remote chunks. Only reads find its damage here.
+    Archive,
 }
 
 impl From<ChunkLocation> for DiskPart {
@@ -27,6 +29,7 @@ impl From<ChunkLocation> for DiskPart {
         match location {
             ChunkLocation::Log(_) => Self::Log,
             ChunkLocation::File(file) => Self::File(file),
+            ChunkLocation::Remote => Self::Archive,
         }
     }
 }

@@ -54,6 +54,8 @@ pub enum BatchSource {
     /// Batches in a sorted file, up to the offset `end` (exclusive). Later timestamps than `newest_ms` are wrong, and
     /// lowered to it.
     File { file: SortedFileMeta, end: u64, newest_ms: u64 },
+    /// The same in the archive. The archiver replaces it with batches in memory, before the storage gets the plan.
+    Remote { first: u64, end: u64, newest_ms: u64 },
 }
 
 /// A flush of a shard's log up to an index. It moves records into a sorted file and encodes the shard's state at
@@ -133,6 +135,9 @@ pub enum ReadError {
     /// The read had to wait for others for so long that its client has probably given up.
     #[error("the read waited too long for the disk")]
     Late,
+    /// The records are in the archive, whose store fails.
+    #[error("{0}")]
+    Store(String),
     /// The disk failed or the data is corrupt.
     #[error("{0}")]
     Failed(String),

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::observations::{Pulse, PulseMarks};
 use crate::damage::{RecoveryReport, WitnessDetails};
 use crate::request::{Answer, Error, Request};
+use crate::slot::PartitionTiers;
 use crate::transaction::{IsolatedEnds, Isolation};
 
 /// Expected size of a request or response without its records, to allocate the buffer.
@@ -119,6 +120,8 @@ enum Section {
     /// This and the next one exist from [`feature::STAMPS`] on.
     Stamp(u64),
     Connection(u64),
+    /// From [`feature::TIERING`] on.
+    Tiers(PartitionTiers),
 }
 
 impl Section {
@@ -133,6 +136,7 @@ impl Section {
             Answer::MetadataStatus(status) => {
                 (status.least_log != (0, 0)).then_some(Self::LeastLog(status.least_log))
             }
+            Answer::Partition { tiers, .. } => tiers.map(Self::Tiers),
             _ => answer.ends().map(Self::Ends),
         }
     }
@@ -141,6 +145,7 @@ impl Section {
     fn add_to(self, answer: &mut Answer) -> Option<()> {
         match (self, answer) {
             (Self::Ends(found), Answer::Pulled { ends, .. }) => *ends = Some(found),
+            (Self::Tiers(found), Answer::Partition { tiers, .. }) => *tiers = Some(found),
             (Self::Witness(details), Answer::Witness(witness)) => witness.details = Some(details),
             (Self::Recovery(recovery), Answer::Damage(report)) => report.recovery = recovery,
             (Self::Recovery(recovery), Answer::NodeHealth(report)) => report.damage.recovery = recovery,

@@ -20,6 +20,7 @@ mod publishers;
 mod shares;
 mod snapshot;
 mod splice;
+mod tiers;
 mod time;
 mod time_index;
 mod transactional_ids;
@@ -35,7 +36,7 @@ use hcube_metadata::history::ShardHistory;
 use serde::{Deserialize, Serialize};
 
 use crate::PartitionId;
-use crate::command::SlotCommand;
+use crate::command::{SlotCommand, TierSource};
 use crate::transaction::TransactionMark;
 
 pub use aborted::{AbortedBatches, AbortedList, TransactionRecords};
@@ -48,6 +49,7 @@ pub use open_transactions::OpenTransaction;
 pub use partition::{Chunk, ChunkLocation, PartitionState};
 pub use producers::{Admission, BatchMetadata, ProducerState, ProducerView, SequenceError};
 pub use progress::GroupProgress;
+pub use tiers::PartitionTiers;
 pub use time::TimeCorrection;
 pub use time_index::TimeSpan;
 pub use transactional_ids::{
@@ -92,6 +94,9 @@ pub struct SlotStateMachine {
     /// Encoded by [`snapshot`], if there is one.
     #[serde(skip)]
     loss: Option<OpenLoss>,
+    /// Encoded by [`snapshot`], if there is one.
+    #[serde(skip)]
+    tier_source: Option<TierSource>,
     /// Number of producers in all partitions.
     #[serde(skip)]
     producers: usize,
@@ -199,6 +204,10 @@ impl SlotStateMachine {
                 unreachable!("handled by `apply`")
             }
             SlotCommand::Check(_) => Applied::Done,
+            SlotCommand::Tier(ends) => {
+                self.tier(ends);
+                Applied::Done
+            }
             SlotCommand::RegisterPublisher { name, id, previous } => {
                 self.register_publisher(name, *id, *previous)
             }
@@ -240,6 +249,7 @@ impl SlotStateMachine {
             | SlotCommand::ChangeTime(_)
             | SlotCommand::Compact { .. }
             | SlotCommand::Check(_)
+            | SlotCommand::Tier(_)
             | SlotCommand::Lost(_)
             | SlotCommand::Resume(_) => (0, 0),
             SlotCommand::Open { partition, .. } => {

@@ -94,7 +94,7 @@ impl Administrator {
         });
     }
 
-    fn join(&mut self, sim: &mut Simulation) {
+    pub fn join(&mut self, sim: &mut Simulation) {
         let machine = sim.add_machine();
         sim.start(machine);
         self.add_task(sim, AdminOperation::Join { machine, vertex: None });

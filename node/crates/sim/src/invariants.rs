@@ -20,6 +20,7 @@ pub(crate) mod restored;
 mod starts;
 pub(crate) mod states;
 pub(crate) mod tables;
+pub(crate) mod tiers;
 mod votes;
 
 use hcube_consensus::{Envelope, Write};

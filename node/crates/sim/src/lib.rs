@@ -27,8 +27,9 @@ mod streams;
 pub use balancing::run_balanced;
 pub use counters::{AdminCounters, EventCounters};
 pub use fault_kind::FaultKind;
-pub use report::{ArchiveRunReport, CompactionReport, RunReport, TransactionReport};
+pub use report::{ArchiveRunReport, CompactionReport, RunReport, TieringReport, TransactionReport};
 pub use scenario::{
-    ArchiveDisaster, RecoveryDisaster, Scenario, run, run_archived, run_compacted, run_damaged, run_recovery,
-    run_transactional, run_with_background_work, run_with_erased_tombstone, run_with_ill_peer,
+    ArchiveDisaster, RecoveryDisaster, Scenario, TieringDisaster, run, run_archived, run_compacted,
+    run_damaged, run_recovery, run_tiered, run_transactional, run_with_background_work,
+    run_with_erased_tombstone, run_with_ill_peer,
 };

@@ -81,6 +81,7 @@ pub(crate) const ARCHIVE_CONFIG: hcube_archive::Config = hcube_archive::Config {
     erase_ms: 12_000,
     upload_ms_min: 0,
     scrub_ms: 6_000,
+    cache_bytes: 24 << 10,
 };
 
 /// One end of a link.

@@ -111,3 +111,14 @@ pub struct ArchiveRunReport {
     /// Reads with a wrong bit.
     pub flipped: u64,
 }
+
+/// Statistics of a run with tiering.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct TieringReport {
+    /// Hash of all events. Equal for runs with the same seed.
+    pub trace: u64,
+    /// Reads of records that were remote on some replica.
+    pub cold_reads: u64,
+    /// Reads that have failed because of the store.
+    pub refused_reads: u64,
+}

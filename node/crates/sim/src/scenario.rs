@@ -32,7 +32,7 @@ use crate::report::RunReport;
 use crate::simulation::{Simulation, SimulationConfig};
 use crate::streams::{RngStreams, once_in, pick};
 
-pub use archived::{ArchiveDisaster, run_archived};
+pub use archived::{ArchiveDisaster, TieringDisaster, run_archived, run_tiered};
 pub use background::run_with_background_work;
 pub use compacted::run_compacted;
 pub use damaged::run_damaged;

@@ -86,6 +86,7 @@ pub(crate) fn read_only(pin: u64) -> RestoreOrder {
         pinned: Some(pin),
         skips_wait: false,
         accepts_loss: false,
+        local_retention_ms: None,
     }
 }
 

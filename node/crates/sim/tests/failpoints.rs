@@ -54,6 +54,7 @@ fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
         Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
             disaster == D::DisturbedBarriers
         }
+        _ if let Some(needed) = bug.needed_tiering() => needed == hcube_sim::TieringDisaster::of_seed(seed),
         _ => needed_recovery(bug).is_none_or(|needed| needed == RecoveryDisaster::of_seed(seed)),
     }
 }
@@ -80,6 +81,8 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
             run_transactional(&scenario).trace
         } else if needed_recovery(scenario_of).is_some() {
             hcube_sim::run_recovery(&scenario)
+        } else if scenario_of.needed_tiering().is_some() {
+            hcube_sim::run_tiered(&scenario).trace
         } else if scenario_of.needs_ill_peer() {
             hcube_sim::run_with_ill_peer(&scenario)
         } else if scenario_of.needs_damage() {

@@ -224,6 +224,16 @@ fn archives_restore_one_instant_under_all_faults() {
 }
 
 #[test]
+fn tiered_records_read_like_local_ones_under_all_faults() {
+    let reports = run_all(seeds().div_ceil(10).max(14), hcube_sim::run_tiered);
+    let counts = [
+        ("reads of remote records", reports.iter().map(|report| report.cold_reads).sum()),
+        ("reads that the store has failed", reports.iter().map(|report| report.refused_reads).sum()),
+    ];
+    assert_all_happened("tiering", reports.len(), &counts);
+}
+
+#[test]
 fn ill_peers_are_taken_out_of_the_way() {
     let delays = run_all(seeds().div_ceil(10), hcube_sim::run_with_ill_peer);
     println!("ill peers: {} seeds", delays.len());
@@ -264,6 +274,7 @@ fn runs_are_reproducible() {
         let scenario = Scenario::from_seed(seed);
         assert_eq!(run(&scenario), run(&scenario));
         assert_eq!(run_archived(&scenario), run_archived(&scenario));
+        assert_eq!(hcube_sim::run_tiered(&scenario), hcube_sim::run_tiered(&scenario));
         assert_eq!(run_compacted(&scenario), run_compacted(&scenario));
         assert_eq!(run_transactional(&scenario), run_transactional(&scenario));
         assert_eq!(hcube_sim::run_recovery(&scenario), hcube_sim::run_recovery(&scenario));

@@ -142,6 +142,7 @@ impl<D: Disk> Storage<D> {
                 BatchSource::File { file, end, newest_ms } => {
                     self.read_file(&mut result, file, *end, *newest_ms)?
                 }
+                BatchSource::Remote { .. } => unreachable!("the archiver has downloaded these"),
             };
             if !has_more {
                 break;
@@ -253,6 +254,7 @@ impl<D: Disk> Storage<D> {
             BatchSource::File { file, end, newest_ms } => {
                 (None, Some(self.file_rows(file, input.partition, input.first..*end, *newest_ms)))
             }
+            BatchSource::Remote { .. } => unreachable!("no flush moves remote chunks"),
         };
         let many = many.into_iter().flatten().map(|row| Ok((row.map_err(io::Error::other)?, None)));
         one.into_iter().chain(many)

@@ -90,6 +90,7 @@ impl<D: Disk> Storage<D> {
     ) -> Option<StoredBatch> {
         match source {
             BatchSource::Memory(batch) => Some(batch),
+            BatchSource::Remote { .. } => None,
             BatchSource::Log { base_offset, timestamp_ms, position } => Some(StoredBatch {
                 base_offset,
                 timestamp_ms,
@@ -147,7 +148,7 @@ impl<D: Disk> Storage<D> {
         }
         for (shard, FlushInput { partition, first, source, .. }) in chunks {
             match source {
-                BatchSource::Memory(_) => {}
+                BatchSource::Memory(_) | BatchSource::Remote { .. } => {}
                 BatchSource::Log { position, .. } => {
                     if self.reader.read(*position).is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
                     {

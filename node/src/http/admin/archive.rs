@@ -15,7 +15,7 @@ use crate::http::body::Response;
 use crate::http::response;
 use crate::peer::config::Config;
 use crate::service::archive::overview;
-use crate::service::error::RequestKind;
+use crate::service::error::{RequestKind, needs_level};
 
 /// Longer than the archive tries a command.
 const TIMEOUT_MS: u32 = 30_000;
@@ -32,10 +32,18 @@ pub(super) fn check_level(level: u32) -> Result<(), Problem> {
     )))
 }
 
+fn check_tiering_level(request: &PutArchive, level: u32) -> Result<(), Problem> {
+    if level < feature::TIERING && request.schedule.local_retention_or(None).is_some() {
+        return Err(needs_level("a local retention", feature::TIERING));
+    }
+    Ok(())
+}
+
 /// `POST /v1/archive/check`
 pub(super) async fn check(config: &Config, body: &[u8]) -> Result<Response, Problem> {
     let request: PutArchive = json::from_slice(body)?;
     check_level(config.feature_level)?;
+    check_tiering_level(&request, config.feature_level)?;
     let (stores, settings) = prepare(config, &request, None).await?;
     let buffers = config.archive;
     let job = move || jobs::check_unused(buffers, settings.location, request.cluster_id, rand::random());
@@ -67,10 +75,22 @@ impl AdminService<'_> {
         let request: PutArchive = json::from_slice(body)?;
         self.check_cluster(request.cluster_id)?;
         check_level(self.broker.handle.meta().feature_level)?;
+        check_tiering_level(&request, self.broker.handle.meta().feature_level)?;
         let (_, settings) =
             prepare(config, &request, self.broker.handle.meta().archive.settings.as_ref()).await?;
         self.command(ArchiveCommand::Enable(settings.clone().into())).await?;
-        Ok(self.when_applied(|archive| archive.settings.as_ref() == Some(&settings)).await)
+        let local_ms =
+            request.schedule.local_retention_or(self.broker.handle.meta().archive.local_retention_ms());
+        if request.schedule.local_retention_ms.is_some()
+            && self.broker.handle.meta().feature_level >= feature::TIERING
+        {
+            self.command(ArchiveCommand::LocalRetention(local_ms)).await?;
+        }
+        Ok(self
+            .when_applied(|archive| {
+                archive.settings.as_ref() == Some(&settings) && archive.local_retention_ms() == local_ms
+            })
+            .await)
     }
 
     /// `POST /v1/archive/disable`

@@ -11,12 +11,14 @@ use hcube_api::messages::{PullQuery, unknown_partition};
 use hcube_api::{Code, Problem};
 use hcube_broker::holes::{DeliveryLimits, fit_lease};
 use hcube_core::ids::Vertex;
+use hcube_protocol::Error;
 use hcube_protocol::command::{DeliveryOutcome, GroupChange};
 use hcube_protocol::request::{LeasedRun, StartPosition, StoredBatch, Take};
 use tokio::time::Instant;
 
 use super::GroupClient;
 use super::availability::GroupRegistry;
+use crate::service::error::{RequestKind, from_broker};
 use crate::service::reads::read_cache::{ReadCache, ReadSource};
 use crate::service::reads::reader::{ReadLimits, TopicReader};
 use crate::service::reads::shared_chunk::SharedChunk;
@@ -81,7 +83,15 @@ impl LeasedMessages<'_> {
     /// Reads the batches with these messages from any replica. If they are too large together, the last messages are released. Returns
     /// false if a compaction has removed all of them.
     async fn read(&mut self, cache: &ReadCache, limits: DeliveryLimits) -> Result<bool, Problem> {
-        self.batches = self.client.read(cache, self.partition, self.run).await?;
+        let read = self.client.read(cache, self.partition, self.run);
+        self.batches = if self.client.broker.handle.meta().archive.tiering.is_some() {
+            // A lease that ran out while the store is slow would count as a failed attempt.
+            let patience = Duration::from_millis(u64::from(self.client.group.settings.lease_ms) / 2);
+            let slow = |_| from_broker(&Error::Store("too slow for the lease".into()), RequestKind::Other);
+            tokio::time::timeout(patience, read).await.map_err(slow)??
+        } else {
+            read.await?
+        };
         let mut end = self.run.first;
         let is_dense = self.batches.iter().all(|frame| {
             frame.base_offset <= std::mem::replace(&mut end, frame.end()) && !frame.batch.is_sparse()

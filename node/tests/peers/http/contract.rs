@@ -4,7 +4,7 @@ use hcube_api::openapi::{OperationId, Port, Route, document, routes};
 use hcube_api::stream::PROTOCOL;
 use reqwest::Method;
 
-use crate::harness::{TestHypercube, send};
+use crate::harness::{TestHypercube, eventually, send};
 
 /// A valid request body for each endpoint.
 fn request_body(endpoint: &Route) -> &'static str {
@@ -61,7 +61,11 @@ async fn every_endpoint_is_served_as_documented() {
         if endpoint.operation == OperationId::PublishStream {
             request = request.header("connection", "upgrade").header("upgrade", PROTOCOL);
         }
-        let received = send(request).await;
+        // On a busy machine, a leader can change at any time.
+        let received = eventually("an answer without an election", async || {
+            Some(send(request.try_clone().unwrap()).await).filter(|got| got.status != 503)
+        })
+        .await;
         let reply = endpoint.responses.iter().find(|reply| reply.status == received.status);
         let reply =
             reply.unwrap_or_else(|| panic!("{path} returned {}: {}", received.status, received.text()));

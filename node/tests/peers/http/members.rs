@@ -329,7 +329,7 @@ async fn read_replicas_do_not_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plans_can_shrink_and_grow_and_drains_are_limited() {
+async fn plans_can_shrink_and_grow_and_several_peers_drain_at_once() {
     let cube = &TestHypercube::new(4).await;
     let plan = async |query: &str| send(cube.get(1, &format!("/v1/cluster/plan?{query}"))).await.json();
     let smaller = plan("peers=3").await;
@@ -347,10 +347,9 @@ async fn plans_can_shrink_and_grow_and_drains_are_limited() {
     assert_eq!((&larger["moves"][0]["remove"], &larger["moves"][0]["bytes"]), (&json!([]), &json!(0)));
 
     patch(cube, 0, json!({ "replication": 1, "paused": true })).await;
-    for node in [4, 3] {
+    for node in [4, 3, 2] {
         assert_eq!(drain(cube, 0, node).await.status, 202);
     }
-    assert_refused(&drain(cube, 1, 2).await, 409, "drain-limit", "a third concurrent drain");
     assert_refused(&remove(cube, 1, 3).await, 409, "not-highest", "a higher vertex is still a member");
 }
 

@@ -35,14 +35,16 @@ pub struct RestoreCheck {
 }
 
 impl RestoreCheck {
-    pub async fn enable(dir: &Path) -> anyhow::Result<Self> {
+    pub async fn enable(dir: &Path, is_tiered: bool) -> anyhow::Result<Self> {
         let fleet = Fleet::view(dir)?;
         let store = StoreAddress::new(
             Url::from_file_path(fleet.dir().join("archive")).ok().context("the directory is relative")?,
         );
-        enable(&fleet.admins(None)?, fleet.cluster_id(), store.clone(), Some(INTERVAL_MS), None).await?;
+        let mut schedule = ScheduleChange::new(Some(INTERVAL_MS), None);
+        schedule.local_retention_ms = is_tiered.then_some(INTERVAL_MS);
+        enable(&fleet.admins(None)?, fleet.cluster_id(), store.clone(), schedule).await?;
         let mut selection = RestoreSelection::new(store);
-        selection.take_over = Some(ScheduleChange::new(Some(INTERVAL_MS), None));
+        selection.take_over = Some(schedule);
         Ok(Self {
             dir: dir.to_owned(),
             selection,

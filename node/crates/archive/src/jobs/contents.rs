@@ -1,5 +1,7 @@
 //! Reads the states of the shards in a complete checkpoint.
 
+use std::collections::BTreeMap;
+
 use hcube_core::ids::ShardId;
 use hcube_core::topic::{KAFKA_GROUPS, slot_of};
 use hcube_metadata::Meta;
@@ -38,6 +40,8 @@ pub(super) struct ArchivedSlot {
     pub catalog: ShardCatalog,
     /// Those of the chosen topics.
     pub extents: Vec<IndexedExtent>,
+    /// The records below these ends are not among the extents.
+    pub tiered_ends: BTreeMap<PartitionId, u64>,
 }
 
 impl ArchivedSlot {
@@ -62,7 +66,23 @@ impl ArchivedSlot {
                     && has_partition(meta, key.partition)
             })
             .collect();
-        Ok(Self { state, catalog, extents })
+        Ok(Self { state, catalog, extents, tiered_ends: BTreeMap::new() })
+    }
+
+    /// Leaves all records in the archive that may stay there.
+    pub fn leave_tiered(&mut self, meta: &Meta) {
+        for (id, state) in
+            self.state.partitions().filter(|(id, _)| has_partition(meta, *id) && !meta.stays_local(id.0))
+        {
+            let copy = &self.catalog.copies[&CopyKey::first(id)];
+            if state.compaction().decision.below == 0 && copy.marks.dropped == 0 {
+                self.tiered_ends.insert(id, copy.final_end());
+            }
+        }
+        self.extents.retain_mut(|(key, extent)| {
+            extent.first = extent.first.max(self.tiered_ends.get(&key.partition).copied().unwrap_or(0));
+            extent.first < extent.end
+        });
     }
 
     /// The total of the progress has counted this many bytes for the slot. Leaves only those of the chosen topics.

@@ -12,6 +12,7 @@ use hcube_log::{Base, Op, SortedFileId, SortedFileMeta};
 use hcube_metadata::Meta;
 use hcube_metadata::archive::{ArchiveCause, ArchiveProblem, RestoreSource};
 use hcube_protocol::PartitionId;
+use hcube_protocol::command::{TierSource, TieredEnds};
 use hcube_protocol::genesis::founder_ops;
 use hcube_protocol::slot::{Chunk, ChunkLocation, PartitionState};
 
@@ -58,6 +59,12 @@ pub(super) async fn download<D: Disk>(
         let mut slot = ArchivedSlot::default();
         if let Some(entry) = checkpoint.shards.get(&shard) {
             slot = ArchivedSlot::read(bucket, shard, entry.manifest, genesis).await?;
+            // The manifest of a slot with damage is not continued.
+            if genesis.archive.tiering.is_some()
+                && checkpoint.gaps.as_ref().is_none_or(|gaps| !gaps.shards.contains(&shard))
+            {
+                slot.leave_tiered(genesis);
+            }
             slot.correct_total(bucket, entry.bytes);
         }
         let holes = checkpoint.gaps.as_ref().filter(|gaps| gaps.shards.contains(&shard)).map(SlotHoles::new);
@@ -83,7 +90,7 @@ async fn write_replica<D: Disk>(
     mut holes: Option<SlotHoles<'_>>,
     mut files: ReplicaFiles<'_, D>,
 ) -> Result<Base> {
-    let ArchivedSlot { mut state, catalog, extents } = slot;
+    let ArchivedSlot { mut state, catalog, extents, tiered_ends } = slot;
     let shard = files.id.shard;
     let mut windows = read_extents(bucket, shard, &extents, WINDOWS);
     while let Some(window) = windows.try_next().await? {
@@ -109,6 +116,18 @@ async fn write_replica<D: Disk>(
         state.lose_newest(index, seed, genesis.topics_version());
     }
     holes.into_iter().for_each(|holes| holes.lower_ends(&mut state));
+    for (id, end) in &tiered_ends {
+        let partition = state.partition(*id).expect("it is restored");
+        let remote = partition
+            .chunks()
+            .filter_map(|chunk| chunk.remote_part(&(0..*end)))
+            .filter(|chunk| chunk.end > partition.log_start());
+        files.chunks.entry(*id).or_default().splice(..0, remote);
+    }
+    if let Some(tiering) = genesis.archive.tiering.filter(|_| !tiered_ends.is_empty()) {
+        let source = TierSource { id: tiering.id, checkpoint: genesis.archive.number };
+        state.tier(&TieredEnds { source, ends: tiered_ends.into_iter().collect() });
+    }
     state.restore_chunks(|id| {
         (files.chunks.remove(&id).unwrap_or_default(), catalog.copies[&CopyKey::first(id)].marks)
     });

@@ -28,6 +28,7 @@ pub struct ArchiveListing {
     pub slots: u16,
     /// See [`Checkpoint::schedule_ms`].
     pub schedule_ms: (u64, u64),
+    pub local_retention_ms: Option<u64>,
     pub summary: ArchiveSummary,
     /// Oldest first.
     pub points: Vec<ListedPoint>,
@@ -94,6 +95,7 @@ pub(super) async fn list(bucket: &ArchiveBucket, limit: usize) -> Result<Archive
         cluster: head.newest.cluster,
         slots: head.newest.slots,
         schedule_ms: head.newest.schedule_ms,
+        local_retention_ms: head.newest.local_retention_ms,
         summary: head.newest.summary(),
         points,
         damaged,

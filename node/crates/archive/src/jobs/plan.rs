@@ -11,6 +11,7 @@ use hcube_core::topic::{KAFKA_GROUPS, Name};
 use hcube_metadata::archive::{
     ArchiveCause, ArchiveLocation, ArchiveSettings, ArchiveState, RestorePoint, RestoreSource,
 };
+use hcube_metadata::tiering::Tiering;
 use hcube_metadata::{GenesisError, Meta, genesis};
 
 use super::selection::{RestoreSelector, SelectedShards};
@@ -38,6 +39,8 @@ pub struct RestoreOrder {
     pub skips_wait: bool,
     /// Whether it continues without what is damaged. The plan then reads all records.
     pub accepts_loss: bool,
+    /// A takeover with it leaves the history in the archive.
+    pub local_retention_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,10 +113,23 @@ pub(super) async fn plan(bucket: &ArchiveBucket, order: &RestoreOrder) -> Result
         bucket.probe(async |_| Ok(())).await?;
     }
     let selector = RestoreSelector { bucket, head: &head, chosen: &chosen, accepts_loss: order.accepts_loss };
-    let archived = match select(&selector, &order.mode, &mut selected).await {
+    let mut archived = match select(&selector, &order.mode, &mut selected).await {
         Ok(archived) => archived,
         Err(problem) => return Err(ChainHead::or_expired(bucket, chosen.number, problem).await),
     };
+    if let Some(local_retention_ms) = order.local_retention_ms {
+        let level = bucket.io.config.feature_level;
+        if level < feature::TIERING
+            || !matches!(order.mode, RestoreMode::Takeover(_))
+            || !Tiering::RETENTIONS_MS.contains(&local_retention_ms)
+        {
+            return Err(ArchiveCause::Invalid.with(format!(
+                "a local retention needs a takeover, 1s to 3650d, and feature level {}",
+                feature::TIERING
+            )));
+        }
+        archived.feature_level = archived.feature_level.max(feature::TIERING);
+    }
     if matches!(order.mode, RestoreMode::Takeover(_))
         && order.pinned.is_none()
         && !order.skips_wait
@@ -177,6 +193,8 @@ fn first_state(
     draft.is_floor_paused |= draft.is_retention_paused;
     draft.shards = selected.entries;
     draft.rules = selected.rules;
+    draft.uncut.clear();
+    draft.local_retention_ms = order.local_retention_ms;
     draft.gaps = Some(selected.gaps).filter(|gaps| !gaps.shards.is_empty());
     let point = chosen.point();
     let location = order.mode.location().clone();
@@ -191,6 +209,8 @@ fn first_state(
         draft.takeovers.push(Takeover { checkpoint: draft.point(), restored: point, at_ms: order.at_ms });
         state.settings = Some(settings.clone());
         state.number = draft.number;
+        // No earlier hypercube of the chain has had this index.
+        state.tiering = order.local_retention_ms.map(|ms| Tiering::new(draft.index_max, ms));
         state.is_floor_paused = draft.is_floor_paused;
     }
     ArchiveState { checkpoint: draft.encode(), ..state }

@@ -31,7 +31,7 @@ pub(super) fn is_counted(topic: &Topic) -> bool {
 }
 
 /// The offsets of an extent that these rows lack.
-pub(super) fn lacking((key, extent): &IndexedExtent, rows: &[Row]) -> Vec<MissingOffsets> {
+pub(crate) fn lacking((key, extent): &IndexedExtent, rows: &[Row]) -> Vec<MissingOffsets> {
     let firsts = [extent.first].into_iter().chain(rows.iter().map(Row::end_offset));
     let ends = rows.iter().map(|row| row.base_offset).chain([extent.end]);
     let all = firsts.zip(ends).filter(|(first, end)| first < end);

@@ -5,6 +5,7 @@ use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, Arch
 use hcube_protocol::archive::{ArchiveCommand, ArchiveOutcome};
 
 use super::change::change;
+use super::tiering::{check_not_entrusted, set_local_retention};
 use crate::chain;
 use crate::checkpoint::Checkpoint;
 use crate::head::ChainHead;
@@ -30,7 +31,11 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
     match command {
         ArchiveCommand::Enable(settings) if state.settings.as_ref() == Some(&settings) => {}
         ArchiveCommand::Enable(settings) => enable(io, *settings).await?,
+        ArchiveCommand::LocalRetention(local_retention_ms) => {
+            set_local_retention(io, local_retention_ms).await?
+        }
         ArchiveCommand::Disable => {
+            check_not_entrusted(&state)?;
             change(io, ArchiveChange::Disable).await?;
             close(io, &state).await;
         }
@@ -48,12 +53,25 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
         ArchiveCommand::Resume => {
             if let Some(settings) = state.settings.clone().filter(|_| state.is_fenced()) {
                 let head = ChainHead::own(&ArchiveBucket::new(io, &settings.location), &io.meta()).await?;
+                keep_tiering(io, &state, head.as_ref()).await?;
                 change(io, beginning(io, state.version, settings, head.as_ref())).await?;
             }
             change(io, ArchiveChange::Resume).await?;
         }
     }
     Ok(io.meta().archive.number)
+}
+
+/// A resume must not forget that the archive has the only copy, even if the metadata has after its own recovery.
+async fn keep_tiering(io: &TaskIo, state: &ArchiveState, head: Option<&ChainHead>) -> Result<()> {
+    match (state.tiering, head.map(|head| head.newest.local_retention_ms)) {
+        (Some(_), None) => Err(ArchiveCause::Invalid.with(
+            "the store has no checkpoint, but had the only copy of old messages; bring its objects back. To give the messages up, \
+             purge their topics and turn the local retention off",
+        )),
+        (None, Some(local_retention_ms)) => set_local_retention(io, local_retention_ms).await,
+        _ => Ok(()),
+    }
 }
 
 /// Notes for a later takeover that no checkpoint follows. Without the note it only waits, so a store that is down prevents nothing.
@@ -79,6 +97,9 @@ async fn enable(io: &TaskIo, settings: ArchiveSettings) -> Result<()> {
         if let Some(point) = before.summary.newest.filter(|_| is_current) {
             is_same = split_damage(chain::read_point(&bucket, point).await)?.is_ok();
         }
+    }
+    if !is_same {
+        check_not_entrusted(&before)?;
     }
     let mut result = Ok(());
     let mut tried = None;
@@ -118,7 +139,7 @@ async fn probe_peers(bucket: &ArchiveBucket, key: &str) -> Result<()> {
 }
 
 /// Begins a chain, or continues one with its restore points. Its manifests may be those of a copy of this hypercube, so all
-/// records are uploaded again.
+/// records are uploaded again, except the tiered ones.
 fn beginning(
     io: &TaskIo,
     version: u64,
@@ -134,6 +155,11 @@ fn beginning(
     first.slots = meta.slots;
     first.interval_ms = settings.interval_ms;
     first.schedule_ms = (settings.interval_ms, settings.window_ms);
-    first.shards.clear();
+    // The own manifests have the tiered records.
+    let own = Checkpoint::last_of(&meta.archive).ok().filter(|_| meta.archive.tiering.is_some());
+    first.shards = own.map(|own| own.shards).unwrap_or_default();
+    first.uncut.clear();
+    first.reset(&first.shards.keys().copied().collect(), true);
+    first.local_retention_ms = meta.archive.local_retention_ms();
     ArchiveChange::Begin { version, settings, number, checkpoint: first.encode() }
 }

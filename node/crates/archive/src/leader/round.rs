@@ -14,7 +14,7 @@ use crate::checkpoint::Checkpoint;
 use crate::manifest::{ObjectPart, ShardObjects};
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
-use crate::work::{POLL_MS, UploadOrder, UploadedShard, WorkOrder, WorkReport, send};
+use crate::work::{POLL_MS, TieredUpload, UploadOrder, UploadedShard, WorkOrder, WorkReport, send};
 
 /// The floor rises four times in each window, and at least daily.
 const FLOOR_MS_MAX: u64 = 86_400_000;
@@ -59,7 +59,8 @@ impl<'r> CheckpointRound<'r> {
         next.running_ms += elapsed_ms;
         next.is_floor_paused = state.is_floor_paused;
         next.is_retention_paused = state.is_retention_paused;
-        next.shards.retain(|shard, _| !state.reset.contains(shard));
+        next.reset(&state.reset, state.tiering.is_some());
+        next.local_retention_ms = state.local_retention_ms();
         next.scrubbed = findings.scrubbed.get().or(next.scrubbed);
         Ok(Self { bucket, state, settings, findings, next, replaced: findings.objects() })
     }
@@ -72,8 +73,10 @@ impl<'r> CheckpointRound<'r> {
             return Ok(());
         }
         next.floor_ms = next.running_ms;
-        if let Some((floor, old_ms)) =
-            next.floor.zip(next.running_ms.checked_sub(window_ms)).filter(|_| !next.is_floor_paused)
+        if let Some((floor, old_ms)) = next
+            .floor
+            .zip(next.running_ms.checked_sub(window_ms))
+            .filter(|_| !next.is_floor_paused && !next.lacks_anchor)
         {
             let numbers = chain::numbers(self.bucket, floor.number + 1).await?;
             let old = chain::search(self.bucket, &numbers, |found| found.running_ms <= old_ms).await?;
@@ -96,8 +99,9 @@ impl<'r> CheckpointRound<'r> {
                 .or_default()
                 .insert(*shard, self.next.shards.get(shard).map(|entry| entry.manifest));
         }
-        let is_routine =
-            !is_retry && self.next.newest.is_some_and(|newest| newest.number == self.state.number);
+        let is_routine = !super::tiering::is_moving(&io.meta())
+            && !is_retry
+            && self.next.newest.is_some_and(|newest| newest.number == self.state.number);
         let spread_ms = if is_routine { SPREAD_MS_MAX.min(self.settings.interval_ms / 3) } else { 0 };
         let uploads =
             join_all(orders.into_iter().map(|(node, shards)| self.upload(node, shards, spread_ms))).await;
@@ -152,8 +156,15 @@ impl<'r> CheckpointRound<'r> {
         };
         let mut damaged = self.replaced.clone();
         damaged.retain(|shard, _| shards.contains_key(shard));
-        let order =
-            if damaged.is_empty() { WorkOrder::Upload(order) } else { WorkOrder::Replace(order, damaged) };
+        let order = match self.state.tiering {
+            Some(tiering) => WorkOrder::Tiered(
+                order,
+                damaged,
+                TieredUpload { id: tiering.id, uncut: self.next.uncut.clone() },
+            ),
+            None if damaged.is_empty() => WorkOrder::Upload(order),
+            None => WorkOrder::Replace(order, damaged),
+        };
         let on_node = |problem: ArchiveProblem| problem.cause.with(format!("node {node}: {problem}"));
         // It ends, because each of its transfers either advances or times out.
         let problem = loop {
@@ -188,6 +199,7 @@ impl<'r> CheckpointRound<'r> {
                         .get(&shard)
                         .is_some_and(|(_, tip)| (tip.term, tip.index) == (entry.term, entry.index));
                     next.shards.insert(shard, entry);
+                    next.uncut.remove(&shard);
                     next.rules = (shard == ShardId::META).then_some(entry.manifest).or(next.rules);
                     next.index_max = next.index_max.max(entry.index).max(entry.term);
                     next.pending_bytes += report.pending_bytes;

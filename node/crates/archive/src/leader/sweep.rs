@@ -1,7 +1,7 @@
 //! Deletes the objects that no restore point needs.
 //!
-//! A manifest refers only to objects of its predecessor and of its own round, except at a takeover. So an object below the floor is
-//! never needed again unless the floor or a later takeover refers to it. These are the *roots*. A late delete is harmless.
+//! A manifest refers only to objects of its predecessor and of its own round, except at a takeover or an anchor. So an object below the floor is
+//! never needed again unless the floor or a later one of those refers to it. These are the *roots*. A late delete is harmless.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -78,8 +78,9 @@ pub(crate) async fn sweep(bucket: &ArchiveBucket, confirmed: &Checkpoint) -> Res
     let is_root = |point: &RestorePoint| {
         point.number > floor.number && !failpoints::is_enabled(Failpoint::TakeoverIsNoRoot)
     };
+    let anchors = confirmed.anchors.iter().copied().filter(|anchor| anchor.number > floor.number);
     let mut roots = Vec::new();
-    for point in [floor].into_iter().chain(takeovers.filter(is_root)) {
+    for point in [floor].into_iter().chain(takeovers.filter(is_root)).chain(anchors) {
         let Ok(root) = split_damage(chain::read_point(bucket, point).await)? else { return Ok(()) };
         roots.push(root);
     }

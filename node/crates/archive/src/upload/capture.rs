@@ -42,6 +42,10 @@ impl ShardCapture {
         self.io.mailbox().peer.push(self.output(order));
     }
 
+    pub fn delete_before(&self, partition: PartitionId, before: u64) {
+        self.io.mailbox().peer.push(ArchiveOutput::Deleted { shard: self.shard, partition, before });
+    }
+
     pub async fn take(&self) -> Result<(ShardTip, CapturedState)> {
         match self.io.peer(|id| self.output(CaptureOrder::Take { id })).await {
             PeerResult::Taken(Some(taken)) => Ok(taken),

@@ -34,6 +34,11 @@ pub(super) fn first_damaged(copy: &PartitionCopy, damaged: &BTreeSet<ObjectId>) 
     extents.iter().find(|extent| damaged.contains(&extent.part.object)).copied()
 }
 
+/// Whether a copy has records that the slot may no longer have.
+pub(super) fn is_entrusted(copy: &PartitionCopy, state: &PartitionState, from: u64) -> bool {
+    from.max(copy.start).max(state.log_start()) < copy.end.min(state.entrusted_end())
+}
+
 /// Ends a copy before its first damaged extent.
 pub(super) fn trim_before(copy: &mut PartitionCopy, damaged: &BTreeSet<ObjectId>) {
     if let Some(extent) = first_damaged(copy, damaged) {
@@ -52,8 +57,12 @@ pub(super) fn align(copy: &mut PartitionCopy, state: &PartitionState) {
             || (list.forgotten() > first && !failpoints::is_enabled(Failpoint::ForgottenAbortIgnored))
     });
     let end = aborted.map(|(_, first)| *first).fold(copy.end, u64::min);
-    let is_predecessor = copy.start <= state.log_start() && copy.end <= state.next_offset();
-    trim(copy, state.log_start(), if is_predecessor { end } else { 0 });
+    let kept_end = match copy.end <= state.next_offset() {
+        _ if copy.start > state.log_start() => 0,
+        true => end,
+        false => end.min(state.entrusted_end()),
+    };
+    trim(copy, state.log_start(), kept_end);
     copy.open = open;
 }
 

@@ -4,7 +4,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
 use hcube_protocol::PartitionId;
 
-use super::copy::{first_damaged, trim_before};
+use super::copy::{first_damaged, is_entrusted, trim_before};
 use super::slot::{REMOVED, SlotUpload, behind};
 use crate::manifest::{CopyKey, RowExtent};
 use crate::rows::{hole, parse_row, within};
@@ -26,6 +26,7 @@ impl SlotUpload<'_> {
         deadline_ms: u64,
     ) -> Result<Option<ArchiveProblem>> {
         let key = CopyKey::first(id);
+        let state = self.slot.partition(id).expect("the copies are aligned");
         let mut gap = None;
         while let Some(old) = first_damaged(&self.catalog.copies[&key], &self.damaged) {
             let replacement = self.upload_again(id, old).await?;
@@ -35,6 +36,11 @@ impl SlotUpload<'_> {
                     let at = copy.extents.partition_point(|extent| extent.first < old.first);
                     copy.extents.splice(at..=at, new);
                     gap = gap.or(is_spoiled.then(|| self.capture.gap(id, REMOVED)));
+                }
+                Replacement::Misfit if is_entrusted(copy, state, old.first) => {
+                    let detail =
+                        "a damaged object with tiered messages cannot be replaced yet; check `hcube doctor`";
+                    return Ok(Some(ArchiveCause::Invalid.with(detail)));
                 }
                 Replacement::Misfit => trim_before(copy, &self.damaged),
                 Replacement::Unreadable(gap) => return Ok(Some(gap)),

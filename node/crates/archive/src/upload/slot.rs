@@ -9,7 +9,7 @@ use hcube_protocol::archive::CaptureOrder;
 use hcube_protocol::slot::SlotStateMachine;
 
 use super::capture::ShardCapture;
-use super::copy::{accept, align, first_damaged, restart, review, trim_before};
+use super::copy::{accept, align, first_damaged, is_entrusted, restart, review, trim_before};
 use super::repack::repack;
 use crate::catalog::ShardCatalog;
 use crate::manifest::{CopyKey, ObjectId};
@@ -46,12 +46,22 @@ impl SlotUpload<'_> {
     ) -> Result<Option<ArchiveProblem>> {
         self.catalog.copies.retain(|key, _| self.slot.partition(key.partition).is_some());
         let mut unread = BTreeMap::new();
+        let mut gap = None;
         for (id, state) in self.slot.partitions() {
             if let Some(second) = self.catalog.copies.get_mut(&CopyKey::second(id)) {
                 align(second, state);
                 trim_before(second, &self.damaged);
             }
             let copy = self.catalog.copies.entry(CopyKey::first(id)).or_default();
+            if is_entrusted(copy, state, 0) && copy.start > state.log_start() {
+                self.capture.delete_before(id, copy.start);
+                gap =
+                    Some(self.capture.gap(
+                        id,
+                        "has messages whose deletion it has forgotten; they are being deleted again",
+                    ));
+                continue;
+            }
             align(copy, state);
             let from = first_damaged(copy, &self.damaged).map_or(copy.end, |extent| extent.first);
             unread.extend((from < state.next_offset()).then_some((id, from)));
@@ -60,7 +70,6 @@ impl SlotUpload<'_> {
             self.catalog.write_index(self.writer).await?;
         }
         self.capture.send(CaptureOrder::Narrow(unread.clone()));
-        let mut gap = None;
         while let Some(first) = unread.keys().next().copied() {
             let id = std::iter::from_fn(&urgent).find(|id| unread.contains_key(id)).unwrap_or(first);
             gap = gap.or(self.replace(id, deadline_ms).await?);
@@ -119,6 +128,11 @@ impl SlotUpload<'_> {
                     self.writer.push_row(&mut copy.extents, &row, copy.end).await?;
                     copy.end = row.end_offset();
                 }
+            } else if !key.is_second && is_entrusted(copy, state, read.log_start) {
+                return Ok(Some(
+                    self.capture
+                        .gap(id, &format!("does not continue its tiered messages at offset {}", copy.end)),
+                ));
             } else {
                 restart(copy, read.log_start.min(end));
                 is_spoiled |=

@@ -194,10 +194,7 @@ impl Captures {
         }
         let plan = cx.replicas.copy_plan(shard, partition, offsets, cx.env.config.fetch_bytes.into());
         let token = cx.calls.new_id();
-        cx.actions.push(Action::Read {
-            token: ReadToken::Capture(token),
-            plan: plan.ok_or(Error::ReplicaNotFound)?,
-        });
+        cx.read(shard, ReadToken::Capture(token), plan.ok_or(Error::ReplicaNotFound)?);
         self.reads.insert(token, (id, records));
         Ok(())
     }

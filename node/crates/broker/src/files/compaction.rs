@@ -115,7 +115,7 @@ impl Pass {
 /// Why a step cannot begin.
 enum Obstacle {
     RecordsInLog,
-    /// After a snapshot, the replica lacks records that retention is about to delete.
+    /// After a snapshot, the replica lacks records that retention is about to delete. Or they have not returned from the archive yet.
     Gap,
 }
 
@@ -129,8 +129,19 @@ impl SlotReplica {
     ) -> Result<Vec<(Chunk, SortedFileMeta)>, Obstacle> {
         let (mut chunks, mut next) = (Vec::new(), from.max(state.log_start()));
         for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end) {
-            let ChunkLocation::File(id) = chunk.location else { return Err(Obstacle::RecordsInLog) };
-            chunks.push((*chunk, *self.files.get(&id).filter(|_| chunk.first <= next).ok_or(Obstacle::Gap)?));
+            match chunk.location {
+                ChunkLocation::Log(_) => return Err(Obstacle::RecordsInLog),
+                _ if chunk.first > next => return Err(Obstacle::Gap),
+                ChunkLocation::File(id) => chunks.push((*chunk, *self.files.get(&id).ok_or(Obstacle::Gap)?)),
+                ChunkLocation::Remote
+                    if state.compaction().decision.below > 0
+                        || failpoints::is_enabled(Failpoint::ClearingWaitsForRemote) =>
+                {
+                    return Err(Obstacle::Gap);
+                }
+                // The archive has no aborted records to clear.
+                ChunkLocation::Remote => {}
+            }
             next = chunk.end;
         }
         if next < end { Err(Obstacle::Gap) } else { Ok(chunks) }

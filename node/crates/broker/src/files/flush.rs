@@ -61,6 +61,7 @@ struct InProgress {
     state_id: u64,
     file: SortedFileId,
     merged: BTreeSet<SortedFileId>,
+    has_remote_chunks: bool,
 }
 
 impl FlushQueue {
@@ -202,7 +203,9 @@ impl FlushQueue {
                 (replica.replica, replica.state_id)
             });
         let file = SortedFileId { shard, replica, generation: cx.rng.next_u64() };
-        self.in_progress = Some(InProgress { shard, index, state_id, file, merged: merged.clone() });
+        let has_remote_chunks = matches!(&state, ShardState::Slot(slot) if slot.has_remote_chunks());
+        self.in_progress =
+            Some(InProgress { shard, index, state_id, file, merged: merged.clone(), has_remote_chunks });
         let flush = Flush { shard, index, state, file, inputs, merged };
         cx.actions.push(Action::Flush(flush));
     }
@@ -263,6 +266,9 @@ impl FlushQueue {
                 // See `ShardState::Omitted`.
                 cx.replicas.require_flush(*shard);
                 return self.request(vec![*shard]);
+            }
+            if !done.has_remote_chunks {
+                cx.replicas.note_local_base(*shard);
             }
             self.delete_when_durable(cx.replicas.release_files(*shard, state.len(), &base_files));
             files.extend(
@@ -338,6 +344,7 @@ fn flush_inputs(
     let moves = |chunk: &&Chunk| match chunk.location {
         ChunkLocation::Log(at) => at <= index,
         ChunkLocation::File(id) => merged.contains(&id),
+        ChunkLocation::Remote => false,
     };
     let mut inputs = Vec::new();
     for (partition, state) in replica.slot.partitions() {

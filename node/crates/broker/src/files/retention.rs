@@ -13,8 +13,8 @@ use hcube_core::ids::ShardId;
 use hcube_core::record::Batch;
 use hcube_protocol::command::{GroupRules, SlotCommand};
 use hcube_protocol::request::{StoredBatch, TopicRef};
-use hcube_protocol::slot::{Chunk, DecisionTime, PartitionState};
-use hcube_protocol::{Action, PartitionId, ReadError, ReadPlan, ReadToken};
+use hcube_protocol::slot::{Chunk, ChunkLocation, DecisionTime, PartitionState};
+use hcube_protocol::{PartitionId, ReadError, ReadPlan, ReadToken};
 
 use crate::kernel::calls::call::{Blocked, CallId};
 use crate::kernel::context::Context;
@@ -162,7 +162,7 @@ impl LogStartSearches {
             filter: hcube_protocol::ReadFilter::default(),
             sources,
         };
-        cx.actions.push(Action::Read { token: ReadToken::Retention(token), plan });
+        cx.read(shard, ReadToken::Retention(token), plan);
     }
 
     pub fn search_read(
@@ -263,7 +263,9 @@ fn start_by_size(state: &PartitionState, bytes_max: Option<u64>) -> (u64, Option
         let is_whole = excess >= chunk.bytes
             || (failpoints::is_enabled(Failpoint::RetentionByChunk) && chunks.peek().is_some());
         if !is_whole {
-            return (start, (chunk.end - chunk.first > 1).then_some((*chunk, excess)));
+            // A remote chunk goes as a whole.
+            let is_divisible = chunk.end - chunk.first > 1 && chunk.location != ChunkLocation::Remote;
+            return (start, is_divisible.then_some((*chunk, excess)));
         }
         excess = excess.saturating_sub(chunk.bytes);
         start = chunk.end;

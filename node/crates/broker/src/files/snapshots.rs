@@ -13,7 +13,7 @@ use hcube_protocol::slot::{Chunk, ChunkLocation, SlotStateMachine};
 use hcube_protocol::{Action, ReceiveError};
 
 use super::flush::FlushQueue;
-use super::staging::{IncompleteFile, MissingRecords, Staging, StagingStep};
+use super::staging::{IncompleteFile, MissingRecords, RemoteRecords, Staging, StagingStep};
 use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::fetched::chunk_of;
@@ -84,6 +84,7 @@ impl Snapshots {
             .map(|before| (before.files, before.received, before.copies, before.writing))
             .unwrap_or_default();
         let missing = VecDeque::new();
+        let remote = remote_records(cx, &state);
         let mut staging = Staging {
             from,
             index,
@@ -93,6 +94,7 @@ impl Snapshots {
             files,
             received,
             copies,
+            remote,
             writing,
             step,
             is_full,
@@ -116,6 +118,11 @@ impl Snapshots {
         if cx.replicas.shards().indexes(shard).is_some_and(|indexes| staging.index <= indexes.commit) {
             // The replica has caught up from the log, so the snapshot is no longer needed.
             return self.cancel_staging(cx, shard);
+        }
+        if staging.has_remote_chunks() && cx.env.meta.archive.local_retention_ms().is_none() {
+            // This peer may have reported that all its records are back.
+            staging.remote = RemoteRecords::default();
+            staging.find_missing(&replica.slot);
         }
         if staging.is_file_complete()
             && let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing
@@ -299,6 +306,21 @@ impl Snapshots {
             });
             cx.actions.push(Action::RemoveFiles(unused));
         }
+    }
+}
+
+fn remote_records(cx: &Context<'_>, state: &SlotStateMachine) -> RemoteRecords {
+    let meta = &cx.env.meta;
+    if meta.archive.local_retention_ms().is_none() || failpoints::is_enabled(Failpoint::SnapshotTiersIgnored)
+    {
+        return RemoteRecords::default();
+    }
+    let tiered = state
+        .partitions()
+        .filter(|(id, state)| state.compaction().decision.below == 0 && !meta.stays_local(id.0));
+    RemoteRecords {
+        partitions: tiered.map(|(id, _)| id).collect(),
+        has_all_tiered: cx.evicting(state).is_some(),
     }
 }
 

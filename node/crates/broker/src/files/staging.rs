@@ -5,6 +5,8 @@
 //! if another leader offers another snapshot. The exception is a compacted partition whose sender has dropped a tombstone
 //! for which this replica may still have a value, or has forgotten an aborted transaction whose records it may still have. It is
 //! fetched from its start.
+//!
+//! With tiering, the records that the archive has are not fetched. They become remote chunks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,7 +15,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::NodeId;
 use hcube_log::{SortedFileId, SortedFileMeta};
 use hcube_protocol::PartitionId;
-use hcube_protocol::slot::{Chunk, CompactionMarks, PartitionState, SlotStateMachine};
+use hcube_protocol::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState, SlotStateMachine};
 
 /// Size at which a file of received records is completed. A failure loses at most one incomplete file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -41,6 +43,7 @@ pub(crate) struct Staging {
     /// The records in these files, by partition.
     pub received: BTreeMap<PartitionId, Vec<Chunk>>,
     pub copies: Copies,
+    pub remote: RemoteRecords,
     /// The incomplete file.
     pub writing: Option<IncompleteFile>,
     pub step: StagingStep,
@@ -59,6 +62,32 @@ pub(crate) struct Copies {
     compacted: BTreeSet<PartitionId>,
     /// Partitions whose local records are not used.
     replaced: BTreeSet<PartitionId>,
+    /// The chunks that stay in the archive, in order.
+    remote: BTreeMap<PartitionId, Vec<Chunk>>,
+}
+
+/// Which missing records need not be fetched.
+#[derive(Debug, Default)]
+pub(crate) struct RemoteRecords {
+    /// Only in these partitions.
+    pub partitions: BTreeSet<PartitionId>,
+    /// Whether all below the tiered end. Otherwise only those that are remote at the sender.
+    pub has_all_tiered: bool,
+}
+
+impl RemoteRecords {
+    /// The chunks of a snapshot from an offset on that stay in the archive.
+    fn chunks(&self, id: PartitionId, state: &PartitionState, from: u64) -> Vec<Chunk> {
+        let tiered_end = if self.has_all_tiered { state.tiered_end() } else { 0 };
+        let chunks = state.chunks_from(from).take_while(|_| self.partitions.contains(&id));
+        // A part of a chunk with holes would have an estimate for its count.
+        let end = |chunk: &Chunk| match chunk.location {
+            ChunkLocation::Remote => chunk.end,
+            _ if chunk.holes > 0 && chunk.end > tiered_end => 0,
+            _ => tiered_end,
+        };
+        chunks.filter_map(|chunk| chunk.remote_part(&(from..end(chunk)))).collect()
+    }
 }
 
 /// When to continue.
@@ -140,7 +169,12 @@ impl Staging {
         self.copies.marks.remove(&id);
         self.copies.replaced.insert(id);
         self.received.remove(&id);
+        self.copies.remote.remove(&id);
         self.writing.iter_mut().for_each(|writing| writing.chunks.retain(|(partition, _)| *partition != id));
+    }
+
+    pub fn has_remote_chunks(&self) -> bool {
+        !self.copies.remote.is_empty()
     }
 
     /// Uses none of the local records.
@@ -164,6 +198,7 @@ impl Staging {
         let unfit = self.state.partitions().filter(|(id, state)| {
             let marks = self.copies.marks(self.copies.own(own, *id, state.log_start()), *id);
             !self.lists_aborted(*id, marks.unwrap_or_default().cleared)
+                || self.copies.remote.contains_key(id) && !self.remote.partitions.contains(id)
         });
         for id in unfit.map(|(id, _)| id).collect::<Vec<_>>() {
             self.discard(id);
@@ -173,18 +208,25 @@ impl Staging {
             let end = received.entry(id).or_default();
             *end = chunk.end.max(*end);
         }
-        let missing = |(id, partition): (PartitionId, &PartitionState)| {
+        self.missing.clear();
+        for (id, partition) in self.state.partitions() {
             let local =
                 self.copies.own(own, id, partition.log_start()).map_or(0, PartitionState::next_offset);
             let received = received.get(&id).copied().unwrap_or_default();
-            let from = partition.log_start().max(local).max(received);
-            (from < partition.next_offset()).then_some(MissingRecords {
-                partition: id,
-                from,
-                end: partition.next_offset(),
-            })
-        };
-        self.missing = self.state.partitions().filter_map(missing).collect();
+            let mut from = partition.log_start().max(local).max(received);
+            // Those before the received records stay, also if they are from an earlier snapshot.
+            let mut remote = self.copies.remote.remove(&id).unwrap_or_default();
+            remote.retain(|chunk| chunk.end <= received);
+            let added = self.remote.chunks(id, partition, from);
+            for (end, next) in
+                added.iter().map(|chunk| (chunk.first, chunk.end)).chain([(partition.next_offset(), 0)])
+            {
+                self.missing.extend((from < end).then_some(MissingRecords { partition: id, from, end }));
+                from = next;
+            }
+            remote.extend(added);
+            self.copies.remote.extend((!remote.is_empty()).then_some((id, remote)));
+        }
     }
 
     /// Whether to complete the current file: all records are received, the file is full, or the next records would
@@ -220,14 +262,22 @@ impl Staging {
                 let timestamp_ms = partition.chunk_timestamp_ms(end - 1).unwrap_or(chunk.timestamp_ms);
                 Chunk { timestamp_ms, ..chunk.part(chunk.first, end) }
             };
-            let chunks: Vec<Chunk> = local.chain(fetched).filter(within).map(trim).collect();
+            let remote = self.copies.remote.get(&id).into_iter().flatten();
+            let mut added: Vec<Chunk> =
+                fetched.chain(remote.filter_map(|chunk| chunk.remote_part(&(end..u64::MAX)))).collect();
+            added.sort_by_key(|chunk| chunk.first);
+            let chunks: Vec<Chunk> = local.chain(added).filter(within).map(trim).collect();
             assert!(
                 chunks.is_sorted_by(|one, next| one.end <= next.first),
                 "overlapping records in a snapshot"
             );
             let is_compacted =
                 self.copies.compacted.contains(&id) || own.is_some_and(PartitionState::is_compacted);
-            let marks = self.copies.marks(own, id).filter(|_| is_compacted).map(CompactionMarks::with_holes);
+            // The holes of remote chunks are counted as far as their sender has cleared them.
+            let of_remote = self.copies.remote.get(&id).map(|_| partition.compaction().marks);
+            let is_compacted = is_compacted || of_remote.is_some() && partition.is_compacted();
+            let marks = self.copies.marks(own, id).into_iter().chain(of_remote).reduce(CompactionMarks::with);
+            let marks = marks.filter(|_| is_compacted).map(CompactionMarks::with_holes);
             (chunks, marks.unwrap_or_default().below(state.end))
         });
         let used = self.state.files();

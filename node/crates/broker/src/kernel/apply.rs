@@ -102,6 +102,9 @@ impl Kernel {
         let replica = self.replicas.slots.get_mut(&shard).expect("only shards with a state apply entries");
         let applied = replica.slot.apply_entry(entry.index, entry.term, Some((&command, &entry.data)));
         replica.has_ignored_entry &= !matches!(command, SlotCommand::Check(_));
+        if matches!(command, SlotCommand::Tier(_)) {
+            replica.tier_index = entry.index;
+        }
         replica.leadership.proposals.applied(entry.index);
         if let SlotCommand::Publish { partition, base_offset, .. } = &command {
             replica.leadership.proposals.batch_applied(*partition, *base_offset);
@@ -175,6 +178,7 @@ impl Kernel {
 
         replica.state_id = state_id;
         replica.has_ignored_entry = false;
+        replica.may_store_remote |= replica.slot.has_remote_chunks();
         self.notices.push_back(PeerNotice::Restored { shard, unused });
     }
 

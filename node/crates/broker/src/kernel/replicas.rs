@@ -91,6 +91,10 @@ pub(crate) struct SlotReplica {
     pub unreadable: UnreadableRuns,
     /// Whether an entry since the last check did not fit the state.
     pub has_ignored_entry: bool,
+    /// Whether the state, its base or a flush in progress may have remote chunks.
+    pub may_store_remote: bool,
+    /// The log index of the last `Tier` that this process has applied.
+    pub tier_index: u64,
 }
 
 impl SlotReplica {
@@ -102,6 +106,8 @@ impl SlotReplica {
     ) -> Self {
         Self {
             replica,
+            may_store_remote: slot.has_remote_chunks(),
+            tier_index: 0,
             slot,
             files: files.iter().map(|file| (file.id, *file)).collect_tree(),
             leadership: Leadership::default(),
@@ -404,6 +410,14 @@ impl Replicas {
             Some(replica.slot.timestamp_ms().saturating_sub(self.time_ms(env, *shard)?))
         });
         ahead.max().unwrap_or_default()
+    }
+
+    /// Whether the base of a slot has older tiered ends than its state.
+    pub fn has_unflushed_tier(&self, shard: ShardId) -> bool {
+        self.slots
+            .get(&shard)
+            .zip(self.shards.indexes(shard))
+            .is_some_and(|(replica, indexes)| replica.tier_index > indexes.base)
     }
 
     /// The state of a partition, if it has a local replica and has had a record.

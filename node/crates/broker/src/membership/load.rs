@@ -81,8 +81,7 @@ impl LoadMeter {
     pub fn load_report(&self, cx: &Context<'_>) -> LoadReport {
         let mut slots = BTreeMap::<ShardId, (u64, Traffic)>::new();
         for (shard, replica) in cx.replicas.slots().iter() {
-            slots.entry(*shard).or_default().0 =
-                replica.slot.partitions().map(|(_, state)| state.remaining_bytes()).sum();
+            slots.entry(*shard).or_default().0 = replica.slot.local_and_remote_bytes().0;
         }
         let mut partitions = Vec::new();
         for ((shard, (topic, partition)), traffic) in self.traffic() {

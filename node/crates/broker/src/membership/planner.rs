@@ -61,7 +61,7 @@ impl Planner {
         }
         self.rebalanced_tick = cx.env.ticks;
         // Without a valid plan nothing moves. The status of a drain shows the reason.
-        let Ok(changes) = self.rebalancer.next(&cx.env.meta, MoveLimits::default()) else { return };
+        let Ok(changes) = self.rebalancer.next(&cx.env.meta, MoveLimits::of(&cx.env.meta)) else { return };
         for change in changes {
             let command = hcube_metadata::MetaCommand::Change(change);
             if let Ok(proposed) = cx.replicas.propose_metadata(command.encode()) {

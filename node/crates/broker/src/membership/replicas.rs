@@ -16,7 +16,11 @@ pub(crate) fn slot_statuses(cx: &Context<'_>) -> Vec<SlotStatus> {
         let in_sync = indexes.applied > 0 && indexes.applied >= indexes.commit;
         Some(SlotStatus {
             slot: shard.slot()?,
-            bytes: replica.slot.partitions().map(|(_, state)| state.bytes()).sum(),
+            bytes: replica
+                .slot
+                .partitions()
+                .map(|(_, state)| state.bytes() - state.tiers().remote_bytes)
+                .sum(),
             leads: cx.replicas.leads(*shard),
             in_sync,
             in_configuration: conf.contains(cx.replicas.shards().replica(*shard)?),

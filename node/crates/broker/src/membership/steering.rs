@@ -1,6 +1,6 @@
 //! The leader of a shard brings its configuration to the placement, and passes the leadership to the best replica.
 
-use hcube_consensus::{Follower, ProposeError};
+use hcube_consensus::{ConfStep, Follower, ProposeError};
 use hcube_core::conf::ConfState;
 use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_metadata::{Change, Placement};
@@ -19,6 +19,9 @@ const TRANSFERS_MAX: usize = 8;
 const TRANSFER_LAG_MAX: u64 = 64;
 /// Ticks after which heartbeats have sent the commit index to all followers.
 const COMMIT_KNOWN_TICKS: u64 = 3;
+/// With tiering, a move waits this many ticks at most, if it would copy more than this many bytes.
+const TIER_WAIT_TICKS: u64 = 50;
+const TAIL_BYTES: u64 = 8 << 20;
 
 /// An entry without content. A replica that has it has responded since the step for which it was proposed.
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +45,8 @@ pub(crate) struct Steering {
     empty_entry: Option<EmptyEntry>,
 
     reporter: Reporter,
+    /// The placement version whose new replicas have waited for the archive, and since which tick.
+    tier_wait: Option<(u64, u64)>,
 }
 
 impl Steering {
@@ -108,6 +113,7 @@ impl Steering {
             ConfAction::Done | ConfAction::Wait => {}
             ConfAction::TransferLeadership(replica) => cx.replicas.transfer_leadership(shard, replica),
             ConfAction::ProposeEmptyEntry => _ = self.empty_entry(cx, shard, version, false),
+            ConfAction::Propose(ConfStep::AddLearner(_)) if self.awaits_tier(cx, shard, version) => {}
             ConfAction::Propose(step) => {
                 match cx.replicas.propose_conf(shard, &step, version) {
                     // The next step follows when this one is applied, or on the next tick.
@@ -119,6 +125,26 @@ impl Steering {
                 }
             }
         }
+    }
+
+    /// Whether a new replica would soon have much less to fetch, because the archive is about to get the newest records.
+    fn awaits_tier(&mut self, cx: &Context<'_>, shard: ShardId, version: u64) -> bool {
+        let Some(replica) =
+            cx.replicas.slots().get(&shard).filter(|_| cx.env.meta.archive.evicting().is_some())
+        else {
+            return false;
+        };
+        self.tier_wait.take_if(|(waited, _)| *waited != version);
+        let (_, since_tick) = *self.tier_wait.get_or_insert((version, cx.env.ticks));
+        let tierable = replica.slot.partitions().filter(|(id, _)| !cx.env.meta.stays_local(id.0));
+        let tails = tierable.flat_map(|(_, state)| {
+            state
+                .chunks_from(state.tiered_end())
+                .filter_map(|chunk| chunk.remote_part(&(state.tiered_end()..u64::MAX)))
+        });
+        cx.env.ticks < since_tick + TIER_WAIT_TICKS
+            && (cx.replicas.has_unflushed_tier(shard)
+                || tails.map(|chunk| chunk.bytes).sum::<u64>() > TAIL_BYTES)
     }
 
     fn conf_step(

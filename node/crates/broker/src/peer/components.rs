@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use hcube_core::ids::ShardId;
 use hcube_core::topic::kafka_groups_topic;
+use hcube_protocol::archive::RemoteError;
+use hcube_protocol::request::StoredBatch;
+use hcube_protocol::{Action, ReadError, ReadPlan, ReadToken};
 
 use crate::archiving::Archiving;
 use crate::files::Files;
@@ -19,7 +22,7 @@ use crate::monitor::Monitor;
 use crate::publish::Publishes;
 use crate::queues::Queues;
 use crate::reads::Reads;
-use crate::repair::Repair;
+use crate::repair::{Repair, archive_lacks};
 use crate::routing::Router;
 use crate::transactions::coordination::Coordination;
 use crate::transactions::participation::Participation;
@@ -78,6 +81,37 @@ impl Components {
 
     pub fn leader(&mut self, shard: ShardId) -> &mut SlotLeader {
         self.leaders.get_mut(&shard).expect("this peer leads the slot")
+    }
+
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: ReadToken,
+        result: Result<Vec<StoredBatch>, ReadError>,
+    ) {
+        match token {
+            ReadToken::Call(id) => self.reads.read_done(cx, id, result),
+            ReadToken::Retention(id) => self.files.retention.search_read(cx, id, result),
+            ReadToken::Capture(id) => self.archiving.captures.read_done(cx, id, result),
+        }
+    }
+
+    /// Continues a read with remote records.
+    pub fn downloaded(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: ReadToken,
+        result: Result<ReadPlan, RemoteError>,
+    ) {
+        let error = match result {
+            Ok(plan) => return cx.actions.push(Action::Read { token, plan }),
+            Err(RemoteError::Unavailable(cause)) => ReadError::Store(cause),
+            Err(RemoteError::Lacking { shard, partition, offsets }) => {
+                archive_lacks(cx, shard, partition, offsets);
+                ReadError::Failed("the archive lacks the records".to_owned())
+            }
+        };
+        self.read_done(cx, token, Err(error));
     }
 
     /// Passes a notice to all components.

@@ -5,7 +5,7 @@ use hcube_core::feature;
 use hcube_core::ids::ShardId;
 use hcube_protocol::request::{Answer, Error, Request, StoredBatch};
 use hcube_protocol::slot::{CompactionMarks, PartitionState};
-use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
+use hcube_protocol::{PartitionId, ReadError, ReadToken};
 
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
@@ -60,7 +60,7 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
     cx.calls[id].marks = marks;
     cx.replicas.note_records_sent(shard, cx.env.ticks);
     cx.calls.set_state(id, CallState::Disk);
-    cx.actions.push(Action::Read { token: ReadToken::Call(id), plan });
+    cx.read(shard, ReadToken::Call(id), plan);
 }
 
 /// The response to [`Request::FetchRecords`], which needs no offsets.
@@ -78,7 +78,10 @@ pub(crate) fn fetch_error(
 ) -> Error {
     let from = cx.replicas.partition(shard, partition).map_or(from, |state| state.log_start().max(from));
     match cx.replicas.slots().get(&shard).and_then(|replica| replica.unreadable.at(partition, from)) {
-        Some(run) if cx.env.meta.feature_level >= feature::REPAIR && *error != ReadError::Late => {
+        Some(run)
+            if cx.env.meta.feature_level >= feature::REPAIR
+                && !matches!(error, ReadError::Late | ReadError::Store(_)) =>
+        {
             Error::Damaged { partition: partition.1, first: run.first, end: run.end }
         }
         _ => Error::Read(error.to_string()),

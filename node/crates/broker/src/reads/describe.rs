@@ -67,5 +67,6 @@ fn describe(cx: &Context<'_>, shard: ShardId, topic: &TopicRef, partition: u16) 
         .map(|state| (state.log_start(), state.visible_end(), state.remaining_bytes()))
         .unwrap_or_default();
     let (leader, replicas) = (cx.env.node, cx.replicas.replica_states(cx.env, shard));
-    Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas })
+    let tiers = state.filter(|_| cx.env.meta.archive.tiering.is_some()).map(PartitionState::tiers);
+    Ok(Answer::Partition { log_start, high_watermark, bytes, leader, replicas, tiers })
 }

@@ -279,6 +279,7 @@ pub(crate) fn read_result_step(
 ) -> Result<PullStep, Blocked> {
     let batches = result.map_err(|error| match error {
         ReadError::Late => Error::Overloaded,
+        ReadError::Store(cause) => Error::Store(cause),
         error => Error::Read(error.to_string()),
     })?;
     let Some(first) = batches.first().map(|batch| batch.base_offset) else {

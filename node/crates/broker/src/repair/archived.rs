@@ -7,7 +7,7 @@ use hcube_log::DamagedEntry;
 use hcube_protocol::PartitionId;
 use hcube_protocol::archive::RoundStep;
 use hcube_protocol::command::SlotCommand;
-use hcube_protocol::damage::CopiedEntry;
+use hcube_protocol::damage::{CopiedEntry, DiskPart};
 use hcube_protocol::request::{Answer, Error, Request};
 
 use crate::kernel::calls::call::Origin;
@@ -15,6 +15,18 @@ use crate::kernel::context::Context;
 
 /// A narrow link needs a minute for an extent.
 const TIMEOUT_MS: u64 = 120_000;
+
+/// A read has not found remote records. Another replica may still have them.
+pub(crate) fn archive_lacks(
+    cx: &mut Context<'_>,
+    shard: ShardId,
+    partition: PartitionId,
+    offsets: Range<u64>,
+) {
+    if cx.replicas.slots().contains_key(&shard) {
+        cx.replicas.add_unreadable(shard, partition, offsets, DiskPart::Archive);
+    }
+}
 
 /// Returns false if the hypercube has no archive.
 pub(super) fn fetch_archived(

@@ -12,6 +12,7 @@ use hcube_protocol::slot::{Chunk, ChunkLocation, CompactionMarks, PartitionState
 use hcube_protocol::{Action, PartitionId, ReceiveError};
 
 use super::archived::fetch_archived;
+use super::backfill::Backfill;
 use super::copies::combined_batch;
 use super::fit::{Misfit, combined, marks_of};
 use super::spare::SpareSearch;
@@ -19,6 +20,7 @@ use crate::kernel::calls::call::Origin;
 use crate::kernel::context::Context;
 use crate::kernel::dropped::{chunks_changed, drop_deleted};
 use crate::kernel::fetched::chunk_of;
+use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::unreadable::UnreadableRun;
 
 const FETCH_TIMEOUT_MS: u64 = 2_000;
@@ -37,6 +39,7 @@ pub(crate) struct RecordRepairs {
     transfer: Option<Transfer>,
     /// The next transfer prefers it, because another node may hang.
     last_sender: Option<NodeId>,
+    backfill: Backfill,
     pub fetched_bytes: u64,
 }
 
@@ -55,6 +58,8 @@ struct Transfer {
     refusals: Refusals,
     written: Option<(Chunk, CompactionMarks)>,
     has_holes: bool,
+    /// Whether the run is remote, but readable.
+    is_backfill: bool,
 }
 
 /// The responses without records, since the last one with some.
@@ -86,8 +91,9 @@ impl RecordRepairs {
                 .iter()
                 .flat_map(|(shard, replica)| replica.unreadable.iter().map(|run| (*shard, *run)));
             let due = runs.filter(|(_, run)| run.retry_tick <= cx.env.ticks);
+            let next = due.min_by_key(|(_, run)| run.retry_tick).or_else(|| self.backfill.next_run(cx));
             // No run is due for another attempt.
-            let Some((shard, run)) = due.min_by_key(|(_, run)| run.retry_tick) else { return };
+            let Some((shard, run)) = next else { return };
             self.start(cx, shard, run, None);
         }
     }
@@ -104,7 +110,14 @@ impl RecordRepairs {
             return drop_deleted(cx, shard, run.partition, run.end);
         };
         let is_prefix = ahead.is_some() || run.first <= start;
-        let adjacent = std::iter::successors(Some(run), |run| replica.unreadable.at(run.partition, run.end));
+        let is_backfill = replica.unreadable.at(run.partition, run.first).is_none();
+        if is_backfill {
+            // Only a success ends the pause.
+            self.backfill.pause(cx);
+        }
+        let adjacent = std::iter::successors(Some(run), |run| {
+            replica.unreadable.at(run.partition, run.end).filter(|_| !is_backfill)
+        });
         let replicas = cx.env.meta.placement_of(shard).into_iter().flat_map(|placement| placement.all());
         let mut senders: Vec<_> =
             replicas.map(|replica| replica.node).filter(|node| !cx.env.meta.is_lost(*node)).collect();
@@ -129,6 +142,7 @@ impl RecordRepairs {
             refusals: Refusals::default(),
             written: None,
             has_holes: false,
+            is_backfill,
         };
         self.proceed(cx, transfer);
     }
@@ -219,7 +233,7 @@ impl RecordRepairs {
             match transfer.check(own, &chunk, marks) {
                 Ok(()) => {
                     self.last_sender = transfer.senders.front().copied();
-                    self.fetched_bytes += chunk.bytes;
+                    self.fetched_bytes += if transfer.is_backfill { 0 } else { chunk.bytes };
                     transfer.has_holes |= sender.is_some();
                     transfer.write(cx, batches, chunk, marks);
                     self.transfer = Some(transfer);
@@ -246,22 +260,28 @@ impl RecordRepairs {
         let transfer = self.transfer.take().expect("the file belongs to a transfer");
         match result {
             Ok(None) => self.proceed(cx, transfer),
-            Ok(Some(file)) if transfer.install(cx, file).is_some() => self.start_next(cx),
+            Ok(Some(file)) if transfer.install(cx, file).is_some() => {
+                self.backfill.resume();
+                self.start_next(cx)
+            }
             _ => Transfer { refusals: Refusals::default(), ..transfer }.postpone(cx),
         }
     }
 }
 
 impl Transfer {
-    /// The partition, if its records are still unreadable.
+    /// The partition, if its records are still unreadable, or remote.
     fn own<'c>(&self, cx: &'c Context<'_>) -> Option<&'c PartitionState> {
         let replica = cx
             .replicas
             .slots()
             .get(&self.file.shard)
             .filter(|replica| replica.replica == self.file.replica)?;
-        replica.unreadable.at(self.run.partition, self.run.first)?;
-        replica.slot.partition(self.run.partition)
+        let UnreadableRun { partition, first, .. } = self.run;
+        let state = replica.slot.partition(partition)?;
+        let is_remote = || state.remote_chunks().any(|chunk| (chunk.first..chunk.end).contains(&first));
+        (if self.is_backfill { is_remote() } else { replica.unreadable.at(partition, first).is_some() })
+            .then_some(state)
     }
 
     /// Checks that a fetched chunk can be the next one.
@@ -387,7 +407,13 @@ impl Transfer {
         let offsets = if self.is_prefix { 0 } else { chunk.first }..chunk.end;
         let marks = if has_holes { marks.with_holes() } else { marks };
         cx.replicas.install_repaired(self.run.partition, offsets, (file, chunk), marks);
-        chunks_changed(cx, file.id.shard, self.run.partition);
+        if self.is_backfill {
+            // A flush in progress stays valid. If each file discarded it, none might end.
+            cx.replicas.require_flush(file.id.shard);
+            cx.notify(PeerNotice::Repaired { shard: file.id.shard, partition: self.run.partition });
+        } else {
+            chunks_changed(cx, file.id.shard, self.run.partition);
+        }
         Some(())
     }
 
@@ -398,8 +424,9 @@ impl Transfer {
         let has_leader = cx.replicas.shards().role(self.file.shard).is_some_and(|role| role.leader.is_some());
         // The replica was destroyed during the attempt.
         let Some(replica) = cx.replicas.slots().get(&self.file.shard) else { return };
-        // The records were deleted or replaced during the attempt.
-        let Some(mut run) = replica.unreadable.at(self.run.partition, self.run.first) else { return };
+        let run = replica.unreadable.at(self.run.partition, self.run.first).filter(|_| !self.is_backfill);
+        // The records were deleted or replaced during the attempt, or they are not unreadable.
+        let Some(mut run) = run else { return };
         let Refusals { count, is_uncertain, has_misfit, damage_end, .. } = self.refusals;
         let is_certain = count == self.senders.len() && !is_uncertain && has_leader;
         let has_misfit = has_misfit || self.next < run.first;

@@ -150,7 +150,9 @@ impl Meta {
         }
         let active_members = self.active_members().count();
         self.check_replication(active_members - 1, self.replication)?;
-        if self.members.len() - active_members >= limits::DRAINS_MAX {
+        if self.feature_level < hcube_core::feature::TIERING
+            && self.members.len() - active_members >= limits::DRAINS_MAX
+        {
             return Err(ChangeError::DrainLimit);
         }
         self.epoch += 1;

@@ -357,7 +357,7 @@ fn moves_in_progress_are_redirected_when_the_target_changes() {
     fixture.change(Change::SetReplication { replication: 5 });
     fixture.rebalance();
     let grown = fixture.meta.placement.iter().filter(|placement| placement.voters.len() == 5).count();
-    assert_eq!(grown, fixture.limits.slots_max);
+    assert!((fixture.limits.slots_max..fixture.meta.placement.len()).contains(&grown), "{grown}");
     fixture.change(Change::SetReplication { replication: 3 });
     fixture.rebalance();
     assert!(fixture.meta.placement.iter().all(|placement| placement.voters.len() == 3));

@@ -98,6 +98,9 @@ answers! {
         bytes: u64,
         leader: NodeId,
         replicas: Vec<ReplicaStatus>,
+        /// Those of the leader, with tiering. A section of the frame.
+        #[serde(skip)]
+        tiers: Option<crate::slot::PartitionTiers>,
     },
     Publisher(PublisherRegistration),
     Consumed {

@@ -19,6 +19,8 @@ pub enum ArchiveCommand {
     Checkpoint,
     /// Ends the pauses of floor and retention. A fenced hypercube continues its archive, unless another has taken it over.
     Resume,
+    /// Sets how long records stay on the disks. `None` brings all back. From [`hcube_core::feature::TIERING`] on.
+    LocalRetention(Option<u64>),
 }
 
 /// The number of a checkpoint.
@@ -59,6 +61,11 @@ pub enum RoundStep {
         partition: PartitionId,
         offsets: Range<u64>,
     },
+    /// Whether the peer knows this turn of the tiering, and has all its records back. From [`hcube_core::feature::TIERING`] on.
+    Returned {
+        id: u64,
+        turn: u64,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,4 +78,5 @@ pub enum RoundAnswer {
     },
     Confirmed,
     Worked(Bytes),
+    Returned(bool),
 }

@@ -110,6 +110,9 @@ pub enum Error {
     /// A replica that fetches records gets this error if only the sender's copy is damaged.
     #[error("the messages at offsets {first} to {} of partition {partition} are damaged on all replicas", end - 1)]
     Damaged { partition: u16, first: u64, end: u64 },
+    /// From [`hcube_core::feature::TIERING`] on.
+    #[error("the messages are in the archive, which cannot be read now: {0}")]
+    Store(String),
 }
 
 impl From<SequenceError> for Error {
@@ -137,6 +140,7 @@ impl Error {
                 | Self::TooManyProducers
                 | Self::GroupFull
                 | Self::OldLeader
+                | Self::Store(_)
                 | Self::Transaction(TransactionError::Busy | TransactionError::TooManyOpen)
         )
     }

@@ -116,4 +116,7 @@ pub struct TopicVolumes {
     pub stored: Vec<(Option<Name>, MessageVolume)>,
     /// What it has committed as a leader since its start.
     pub published: Vec<(Option<Name>, MessageVolume)>,
+    /// The stored bytes that are in the archive only. Only the node itself gets them.
+    #[serde(skip)]
+    pub remote_bytes: Vec<(Option<Name>, u64)>,
 }

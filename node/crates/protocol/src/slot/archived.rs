@@ -3,25 +3,25 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use hcube_core::ids::{ReplicaId, ShardId};
 use hcube_core::meta::LossCause;
 use hcube_core::rng::Rng;
-use hcube_log::SortedFileId;
 
-use super::{AbortedList, Chunk, CompactionMarks, SlotStateMachine};
+use super::{AbortedList, Chunk, ChunkLocation, CompactionMarks, SlotStateMachine};
 use crate::PartitionId;
 use crate::command::LostEntries;
 use crate::transaction::ProducerEpoch;
 
-/// The location of all chunks in an archived state. No replica has this file.
-const ARCHIVE: SortedFileId = SortedFileId { shard: ShardId::META, replica: ReplicaId(0), generation: 0 };
 /// No client has this number.
 const NO_PRODUCER: ProducerEpoch = ProducerEpoch { number: 0, epoch: 0 };
 
 impl SlotStateMachine {
     /// Encodes a captured state as a snapshot. It lists no aborted transactions, because the archive has holes in their place.
     pub fn encode_for_archive(mut self) -> Bytes {
-        self.flushed(u64::MAX, &self.files(), Some(ARCHIVE));
+        for state in self.partitions.values_mut() {
+            state.chunks_mut().for_each(|chunk| chunk.location = ChunkLocation::Remote);
+            state.clear_remote(&(state.compaction().marks.cleared..u64::MAX));
+            state.join_chunks();
+        }
         self.history = Default::default();
         for transactions in self.partitions.values_mut().filter_map(|state| state.transactions_mut()) {
             transactions.aborted = AbortedList::default();
@@ -36,6 +36,8 @@ impl SlotStateMachine {
     pub fn restore(&mut self, seed: u64, is_kept: impl Fn(PartitionId) -> bool) {
         // The versions of the placement begin again.
         self.conf_version = 0;
+        self.tier_source = None;
+        self.clear_tiered_ends();
         self.partitions.retain(|id, _| is_kept(*id));
         self.transactional_ids.replace_producers(&mut Rng::new(seed));
         for transactions in self.partitions.values_mut().filter_map(|state| state.transactions_mut()) {

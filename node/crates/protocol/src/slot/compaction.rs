@@ -5,7 +5,7 @@ use hcube_core::feature;
 use hcube_metadata::settings::CompactionRules;
 
 use super::marks::{CompactionDecision, CompactionState};
-use super::partition::{Chunk, ChunkLocation, PartitionState};
+use super::partition::{Chunk, PartitionState};
 use crate::transaction::Isolation;
 
 /// The newest records stay as they are for this long, so that readers who keep up see every change.
@@ -118,7 +118,7 @@ impl PartitionState {
         let is_worthwhile = dirty_bytes >= DIRTY_BYTES_MIN.min(rules.segment_bytes)
             || is_older(oldest, SMALL_AFTER_MS.min(rules.segment_ms));
         // A chunk has the time of its newest record. In a file, its others may be as old as the chunk before it.
-        let is_joined = matches!(oldest.location, ChunkLocation::File(_)) && oldest.end - oldest.first > 1;
+        let is_joined = !oldest.is_in_log() && oldest.end - oldest.first > 1;
         let is_uncertain = is_joined && rules.deadline_ms().is_some();
         let before = self.chunks().take_while(|chunk| chunk.end <= below).last();
         let is_overdue = is_older(oldest, rules.lag_max_ms)

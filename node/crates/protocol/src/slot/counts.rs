@@ -205,7 +205,7 @@ impl PartitionState {
 }
 
 /// How many of `count` things are in `part`, if they are spread evenly over `whole`.
-fn share(count: u64, whole: Range<u64>, part: &Range<u64>) -> u64 {
+pub(super) fn share(count: u64, whole: Range<u64>, part: &Range<u64>) -> u64 {
     let common = whole.end.min(part.end).saturating_sub(whole.start.max(part.start));
     if common == 0 {
         return 0;

@@ -58,7 +58,7 @@ impl SlotStateMachine {
     pub fn offsets_after(&self, point: HistoryPoint, exists: impl Fn(TopicId) -> bool) -> Vec<LostRange> {
         let may_follow = |chunk: &&Chunk| match chunk.location {
             ChunkLocation::Log(index) => index > point.index,
-            ChunkLocation::File(_) => chunk.timestamp_ms >= point.timestamp_ms,
+            ChunkLocation::File(_) | ChunkLocation::Remote => chunk.timestamp_ms >= point.timestamp_ms,
         };
         let ranges =
             self.partitions().filter(|((topic, _), _)| exists(*topic)).filter_map(|(partition, state)| {
@@ -80,6 +80,10 @@ impl SlotStateMachine {
         let slot = (self.closed_version, self.conf_version, self.timestamp_ms, self.correction, &self.loss);
         let ids = (&self.transactional_ids, self.transactional_ids.stamps());
         let state = (slot, &self.publishers, ids, partitions.collect::<Vec<_>>());
-        postcard::to_extend(&state, Vec::new()).expect("a slot state can be encoded")
+        let mut encoded = postcard::to_extend(&state, Vec::new());
+        if let Some(tiered) = self.tiered_ends() {
+            encoded = encoded.and_then(|out| postcard::to_extend(&tiered, out));
+        }
+        encoded.expect("a slot state can be encoded")
     }
 }

@@ -24,6 +24,9 @@ pub(super) const PARTITION_BYTES: usize = 70;
 const CHUNK_BYTES: u64 = 64 << 10;
 /// In large partitions, chunks may be larger, up to 1/16 of the partition. Retention deletes whole chunks.
 const CHUNK_SHARE: u64 = 16;
+/// A search by time may download a whole remote chunk. So one has at most this size, or this share of a larger partition.
+const REMOTE_BYTES: u64 = 64 << 20;
+const REMOTE_SHARE: u64 = 256;
 /// A hole of this many offsets stays apart from records. Estimates spread the holes of a chunk evenly.
 const WIDE_HOLE_OFFSETS: u64 = 1 << 20;
 
@@ -34,6 +37,8 @@ pub enum ChunkLocation {
     Log(u64),
     /// In a sorted file.
     File(SortedFileId),
+    /// Only in the archive, which knows where.
+    Remote,
 }
 
 /// Consecutive records that are stored together.
@@ -74,6 +79,9 @@ pub struct PartitionState {
     /// The number of offsets before the log start that had no message. Encoded in the same way.
     #[serde(skip)]
     pub(super) deleted_holes: u64,
+    /// See [`Self::tiered_end`]. Encoded in the same way.
+    #[serde(skip)]
+    pub(super) tiered_end: u64,
 }
 
 impl PartitionState {
@@ -268,7 +276,7 @@ impl PartitionState {
         let at = self.chunks.partition_point(|chunk| chunk.end <= offset);
         let chunk = self.chunks.get(at)?;
         let before = at.checked_sub(1).and_then(|before| self.chunks.get(before));
-        let Some(before) = before.filter(|_| matches!(chunk.location, ChunkLocation::File(_))) else {
+        let Some(before) = before.filter(|_| !chunk.is_in_log()) else {
             return Some(chunk.timestamp_ms);
         };
         let (records, position) = (chunk.end - chunk.first, offset.saturating_sub(chunk.first) + 1);
@@ -353,7 +361,7 @@ impl PartitionState {
             .iter()
             .filter_map(|chunk| match chunk.location {
                 ChunkLocation::File(id) => Some(id),
-                ChunkLocation::Log(_) => None,
+                ChunkLocation::Log(_) | ChunkLocation::Remote => None,
             })
             .collect();
         ids.into_iter()
@@ -368,6 +376,7 @@ impl PartitionState {
         let moves = |chunk: &Chunk| match chunk.location {
             ChunkLocation::Log(chunk_index) => chunk_index <= index,
             ChunkLocation::File(id) => merged.contains(&id),
+            ChunkLocation::Remote => false,
         };
         if !self.chunks.iter().any(moves) {
             return;
@@ -395,6 +404,7 @@ impl PartitionState {
         for (at, new) in found {
             self.chunks[at] = new;
         }
+        self.clear_remote(&(self.compaction.marks.cleared..marks.cleared));
         self.set_marks(marks);
         self.join_chunks();
         true
@@ -407,8 +417,13 @@ impl PartitionState {
         }
     }
 
-    fn join_chunks(&mut self) {
-        let bytes_max = CHUNK_BYTES.max(self.bytes() / CHUNK_SHARE);
+    pub(super) fn join_chunks(&mut self) {
+        let all = self.bytes();
+        let local_max = (all - self.remote_chunks().map(|chunk| chunk.bytes).sum::<u64>()) / CHUNK_SHARE;
+        let remote_max = (all / CHUNK_SHARE).min(REMOTE_BYTES.max(all / REMOTE_SHARE));
+        let bytes_max = |chunk: &Chunk| {
+            CHUNK_BYTES.max(if chunk.location == ChunkLocation::Remote { remote_max } else { local_max })
+        };
         // The times of the chunks around the first record that is not compacted decide when that is due. So they must not change.
         let below = self.compaction.decision.below;
         let dirty = if below == 0 { u64::MAX } else { below.max(self.log_start) };
@@ -417,7 +432,7 @@ impl PartitionState {
             match chunks.back_mut() {
                 Some(last)
                     if last.joins(&chunk)
-                        && last.bytes + chunk.bytes <= bytes_max
+                        && last.bytes + chunk.bytes <= bytes_max(&chunk)
                         && !(last.first..chunk.end).contains(&dirty) =>
                 {
                     *last = last.followed_by(chunk);
@@ -475,13 +490,18 @@ impl Chunk {
         Self { first, end, bytes, holes: self.holes.min(end - first), ..self }
     }
 
-    /// Whether the next chunk directly follows this one in the same file.
+    /// Whether the next chunk directly follows this one in the same file, or in the archive.
     fn joins(&self, next: &Self) -> bool {
         let is_wide_hole = |chunk: &Self| chunk.is_hole() && chunk.holes >= WIDE_HOLE_OFFSETS;
-        matches!(self.location, ChunkLocation::File(_))
+        !self.is_in_log()
             && self.location == next.location
             && self.end == next.first
             && is_wide_hole(self) == is_wide_hole(next)
+    }
+
+    /// Only such a chunk is a single batch.
+    pub fn is_in_log(&self) -> bool {
+        matches!(self.location, ChunkLocation::Log(_))
     }
 
     /// Whether it has no record.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::open_transactions::PartitionTransactions;
 use super::{CompactionState, OpenLoss, PartitionState, SlotStateMachine, TimeCorrection, TransactionalIds};
 use crate::PartitionId;
+use crate::command::TieredEnds;
 use crate::stamps::ValidStamps;
 use crate::transaction::TentativeStart;
 
@@ -44,6 +45,8 @@ enum Section {
     Stamps(Vec<ValidStamps>),
     /// Behind the partition's transactions, with the place among the open ones. From [`hcube_core::feature::STAMPS`] on.
     Tentative(PartitionId, usize, TentativeStart),
+    /// From [`hcube_core::feature::TIERING`] on.
+    Tiered(TieredEnds),
 }
 
 impl SlotStateMachine {
@@ -77,6 +80,7 @@ impl SlotStateMachine {
         sections.extend(self.transactional_ids.stamps().map(Section::Stamps));
         sections.extend((!self.history.is_empty()).then(|| Section::History(self.history.clone())));
         sections.extend(self.loss.clone().map(Section::Loss));
+        sections.extend(self.tiered_ends().map(Section::Tiered));
         let start = if sections.is_empty() {
             Ok(Vec::new())
         } else {
@@ -145,6 +149,7 @@ impl SlotStateMachine {
                         slot.partitions.get_mut(&id).and_then(PartitionState::transactions_mut);
                     transactions.and_then(|all| all.open.get_mut(at)).ok_or(unknown)?.tentative = Some(start);
                 }
+                Section::Tiered(ends) => slot.tier(&ends),
                 Section::History(history) => slot.history = history,
                 Section::Loss(loss) => slot.loss = Some(loss),
             }

@@ -12,19 +12,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hcube_sim::{
-    Scenario, run, run_archived, run_compacted, run_damaged, run_recovery, run_transactional,
+    Scenario, run, run_archived, run_compacted, run_damaged, run_recovery, run_tiered, run_transactional,
     run_with_background_work, run_with_ill_peer,
 };
 
 type RunKind = (&'static str, fn(&Scenario));
 
 /// The runs of each seed in a range.
-const KINDS: [RunKind; 6] = [
+const KINDS: [RunKind; 7] = [
     ("faults", |scenario| _ = run(scenario)),
     ("compaction", |scenario| _ = run_compacted(scenario)),
     ("transactions", |scenario| _ = run_transactional(scenario)),
     ("damage", |scenario| _ = run_damaged(scenario)),
     ("archive", |scenario| _ = run_archived(scenario)),
+    ("tiering", |scenario| _ = run_tiered(scenario)),
     ("recovery", |scenario| _ = run_recovery(scenario)),
 ];
 
@@ -51,6 +52,7 @@ fn main() -> std::io::Result<()> {
             run_with_ill_peer(&scenario),
             run_damaged(&scenario),
             run_archived(&scenario),
+            run_tiered(&scenario),
             run_with_background_work(&scenario),
             run_recovery(&scenario),
         );

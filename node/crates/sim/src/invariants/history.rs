@@ -68,6 +68,11 @@ impl LogHistory {
         }
     }
 
+    /// As of the last checkpoint that was checked.
+    pub fn truth(&self) -> &RestoredCluster {
+        &self.truth
+    }
+
     pub fn on_proposals(&mut self, peer: &Peer) {
         self.time += 1;
         for (shard, _) in peer.meta().shards() {

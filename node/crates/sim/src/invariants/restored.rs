@@ -74,6 +74,11 @@ fn read(disk: &FaultyDisk, base: &Base) -> SlotContent {
         let mut next =
             partition.chunks().next().map_or(u64::MAX, |chunk| chunk.first).min(partition.log_start());
         for chunk in partition.chunks() {
+            if chunk.location == ChunkLocation::Remote {
+                check!(NAME, chunk.first == next, "{id:?} has {chunk:?} at offset {next}");
+                next = chunk.end;
+                continue;
+            }
             let file = base.files.iter().find(|file| chunk.location == ChunkLocation::File(file.id));
             let file = std::sync::Arc::new(
                 SortedFile::open(disk, *file.expect("a base lists its files"))

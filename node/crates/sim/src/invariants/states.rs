@@ -18,7 +18,7 @@ struct Digest {
     placed: u64,
     timestamp_ms: u64,
     correction: Option<TimeCorrection>,
-    partitions: Vec<(PartitionId, u64, u64)>,
+    partitions: Vec<(PartitionId, u64, u64, u64)>,
     groups: Vec<(PartitionId, ConsumerGroupId, GroupProgress)>,
     transactional_ids: TransactionalIds,
     /// With the visible end of their partition.
@@ -42,8 +42,9 @@ impl States {
                 "shard {shard} has {bytes} bytes"
             );
             let index = state.indexes.applied;
-            let partitions =
-                slot.partitions().map(|(id, state)| (id, state.log_start(), state.next_offset()));
+            let partitions = slot
+                .partitions()
+                .map(|(id, state)| (id, state.log_start(), state.next_offset(), state.tiered_end()));
             let (placed, timestamp_ms) = (slot.conf_version(), slot.timestamp_ms());
             let groups = slot.partitions().flat_map(|(partition, state)| {
                 state.groups().map(move |(group, progress)| (partition, group, progress.clone()))

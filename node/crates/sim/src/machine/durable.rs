@@ -31,9 +31,8 @@ pub(crate) fn unreadable_slots(
     let storage = Storage::new(disk.clone(), log.reader());
     let is_readable = |found: &RecoveredShard| {
         let slot = SlotStateMachine::decode(&found.base.state).expect("a valid state");
-        let mut chunks =
-            slot.partitions().flat_map(|(id, state)| state.chunks().map(move |chunk| (id, chunk)));
-        chunks.all(|(partition, chunk)| {
+        let chunks = slot.partitions().flat_map(|(id, state)| state.chunks().map(move |chunk| (id, chunk)));
+        chunks.filter(|(_, chunk)| chunk.location != ChunkLocation::Remote).all(|(partition, chunk)| {
             let file = *found
                 .base
                 .files

@@ -5,11 +5,13 @@ mod damage;
 mod disasters;
 mod producers;
 mod takeover;
+mod tiered;
 
 use hcube_protocol::Request;
 use hcube_protocol::archive::ArchiveCommand;
 
 use self::cluster::{ArchivedCluster, SimLoad};
+pub use self::tiered::{TieringDisaster, run_tiered};
 use super::single_topic::{FaultPhase, cluster};
 use super::{Scenario, restart_machines};
 use crate::convergence::differences;

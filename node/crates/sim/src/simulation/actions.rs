@@ -11,7 +11,7 @@ use crate::invariants::check;
 use crate::streams::once_in;
 
 impl Simulation {
-    pub(super) fn handle_event(&mut self, at: usize, event: Event) {
+    pub(crate) fn handle_event(&mut self, at: usize, event: Event) {
         let (now, tick) = (self.now(at), matches!(event, Event::Tick));
         let Some(process) = self.machines[at].process_mut() else { return };
         process.peer.handle_event(now, event);

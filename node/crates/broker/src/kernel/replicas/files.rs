@@ -36,6 +36,19 @@ impl Replicas {
         replica.slot.flushed(index, merged, file.map(|file| file.id));
     }
 
+    /// Makes the chunks of a partition remote that end at this offset or before.
+    pub fn evict(&mut self, shard: ShardId, partition: PartitionId, end: u64) {
+        let replica = self.slot_mut(shard);
+        replica.slot.evict(partition, end);
+        replica.may_store_remote = true;
+    }
+
+    /// The new base has no remote chunk.
+    pub fn note_local_base(&mut self, shard: ShardId) {
+        let replica = self.slot_mut(shard);
+        replica.may_store_remote = replica.may_store_remote && replica.slot.has_remote_chunks();
+    }
+
     /// The stored state lacks a change of the chunks.
     pub fn require_flush(&mut self, shard: ShardId) {
         self.slot_mut(shard).has_new_chunks = true;

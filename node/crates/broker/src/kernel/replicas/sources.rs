@@ -38,8 +38,11 @@ impl Replicas {
         let mut has_record = false;
         for chunk in state.chunks_from(from).take_while(|chunk| chunk.first < end.min(readable_end)) {
             // The parts of a chunk that was split all have its time, so a search by time needs all of them.
-            let is_part =
-                matches!(chunk.location, ChunkLocation::File(_)) && Some(chunk.timestamp_ms) == first_ms;
+            let is_part = !chunk.is_in_log() && Some(chunk.timestamp_ms) == first_ms;
+            // A read that has local records does not wait for the store.
+            if has_record && chunk.location == ChunkLocation::Remote && !is_part {
+                break;
+            }
             if has_record
                 && !is_part
                 && (bytes >= max_bytes || chunk.first >= from.saturating_add(max_records))
@@ -47,7 +50,9 @@ impl Replicas {
                 break;
             }
             let is_batch = matches!(chunk.location, ChunkLocation::Log(_)) && chunk.holes == 0;
-            has_record |= !state.may_have_holes() || (is_batch && !may_be_aborted(chunk));
+            // The archive may have holes for lost records that another replica has skipped.
+            let is_dense = !state.may_have_holes() && chunk.location != ChunkLocation::Remote;
+            has_record |= is_dense || (is_batch && !may_be_aborted(chunk));
             bytes += chunk.bytes;
             sources.push(self.source(shard, &Chunk { end: chunk.end.min(readable_end), ..*chunk })?);
         }
@@ -64,7 +69,9 @@ impl Replicas {
     ) -> Option<ReadPlan> {
         let mut sources = self.sources(shard, partition, from..end, max_bytes, end - from)?;
         for source in &mut sources {
-            if let BatchSource::File { end: file_end, .. } = source {
+            if let BatchSource::File { end: file_end, .. } | BatchSource::Remote { end: file_end, .. } =
+                source
+            {
                 // A hole may reach further.
                 *file_end = end.min(*file_end);
             }
@@ -89,6 +96,9 @@ impl Replicas {
             ChunkLocation::File(id) => {
                 let file = *self.slots.get(&shard)?.files.get(&id)?;
                 Some(BatchSource::File { file, end: chunk.end, newest_ms: timestamp_ms })
+            }
+            ChunkLocation::Remote => {
+                Some(BatchSource::Remote { first: chunk.first, end: chunk.end, newest_ms: timestamp_ms })
             }
             // The entry of a loss has no batch.
             ChunkLocation::Log(_) if chunk.is_hole() => {

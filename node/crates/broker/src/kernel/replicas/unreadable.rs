@@ -25,6 +25,12 @@ pub(crate) struct UnreadableRun {
     pub is_skipped: bool,
 }
 
+impl UnreadableRun {
+    pub fn new(partition: PartitionId, Range { start: first, end }: Range<u64>, part: DiskPart) -> Self {
+        Self { partition, first, end, part, retry_tick: 0, failures: 0, is_lost: false, is_skipped: false }
+    }
+}
+
 impl UnreadableRuns {
     pub fn iter(&self) -> impl Iterator<Item = &UnreadableRun> {
         self.0.values()
@@ -53,17 +59,7 @@ impl UnreadableRuns {
             let known = self.next(partition, first).map_or(u64::MAX..u64::MAX, |run| run.first..run.end);
             let end = offsets.end.min(known.start);
             if first < end {
-                let run = UnreadableRun {
-                    partition,
-                    first,
-                    end,
-                    part,
-                    retry_tick: 0,
-                    failures: 0,
-                    is_lost: false,
-                    is_skipped: false,
-                };
-                self.0.insert((partition, end), run);
+                self.0.insert((partition, end), UnreadableRun::new(partition, first..end, part));
             }
             first = known.end;
         }

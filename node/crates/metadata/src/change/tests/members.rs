@@ -116,14 +116,17 @@ fn only_the_peer_at_that_vertex_is_replaced() {
 }
 
 #[test]
-fn only_the_two_highest_vertices_can_be_drained() {
+fn only_the_highest_vertices_can_be_drained() {
     let mut meta = cube(6, 3);
     let not_highest = |vertex| ChangeError::NotHighest { highest: Vertex(vertex) };
     assert_eq!(rejected(&meta, Change::Drain { node: NodeId(5) }), not_highest(5));
     drain(&mut meta, 6);
     assert_eq!(rejected(&meta, Change::Drain { node: NodeId(4) }), not_highest(4));
     drain(&mut meta, 5);
-    assert_eq!(rejected(&meta, Change::Drain { node: NodeId(4) }), ChangeError::DrainLimit);
+    let mut older = meta.clone();
+    older.feature_level = hcube_core::feature::TIERING - 1;
+    assert_eq!(rejected(&older, Change::Drain { node: NodeId(4) }), ChangeError::DrainLimit);
+    drain(&mut meta.clone(), 4);
     assert_eq!(rejected(&meta, Change::Drain { node: NodeId(9) }), ChangeError::UnknownNode(NodeId(9)));
     assert_eq!(rejected(&meta, Change::AddMember(new_member(900, 6))), ChangeError::Draining(NodeId(5)));
     // Only the highest draining vertex can be removed.

@@ -181,7 +181,7 @@ impl MetaFixture {
 
     /// Applies the changes that the rebalancer proposes.
     pub fn rebalance(&mut self) -> Vec<Change> {
-        let before = self.unsettled();
+        let before = self.meta.placement.clone();
         let changes = self.rebalancer.next(&self.meta, self.limits).unwrap();
         for change in &changes {
             let size = match change {
@@ -198,7 +198,18 @@ impl MetaFixture {
         }
         self.check();
         let room = self.limits.slots_max * if self.meta.lost.is_empty() { 1 } else { 2 };
-        assert!(self.unsettled() <= before.max(room), "too many concurrent moves");
+        let begun =
+            self.meta.placement.iter().zip(&before).filter(|(_, old)| old.settled).map(|(new, _)| new);
+        for node in self.meta.members.keys() {
+            let arrives = |placement: &&hcube_metadata::Placement| {
+                !placement.settled
+                    && placement.votes(*node)
+                    && placement.previous_voters.iter().all(|voter| voter.node != *node)
+            };
+            let (earlier, new) =
+                (before.iter().filter(arrives).count(), begun.clone().filter(arrives).count());
+            assert!(new == 0 || earlier + new <= room, "too many concurrent moves to node {node}");
+        }
         self.assert_idempotent(&changes);
         changes
     }

@@ -1,4 +1,4 @@
-//! Encoding of chunks. In a snapshot, all of them are in sorted files.
+//! Encoding of chunks. In a snapshot, all of them are in sorted files, or remote.
 
 use std::collections::VecDeque;
 
@@ -8,6 +8,9 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Chunk, ChunkLocation};
+
+/// Stands for [`ChunkLocation::Remote`]. No replica has this file.
+const ARCHIVE: SortedFileId = SortedFileId { shard: ShardId::META, replica: ReplicaId(0), generation: 0 };
 
 #[derive(Serialize, Deserialize)]
 struct ChunkRow {
@@ -21,40 +24,22 @@ struct ChunkRow {
 }
 
 pub fn serialize<S: Serializer>(chunks: &VecDeque<Chunk>, serializer: S) -> Result<S::Ok, S::Error> {
-    let rows: Result<Vec<ChunkRow>, S::Error> = chunks
-        .iter()
-        .map(|chunk| match chunk.location {
-            ChunkLocation::File(id) => Ok(ChunkRow {
-                first: chunk.first,
-                end: chunk.end,
-                timestamp_ms: chunk.timestamp_ms,
-                bytes: chunk.bytes,
-                shard: id.shard,
-                replica: id.replica,
-                generation: id.generation,
-            }),
-            ChunkLocation::Log(_) => Err(S::Error::custom("records are still in the log")),
-        })
-        .collect();
-    rows?.serialize(serializer)
+    let row = |&Chunk { first, end, timestamp_ms, bytes, location, .. }| {
+        let SortedFileId { shard, replica, generation } = match location {
+            ChunkLocation::File(id) => id,
+            ChunkLocation::Remote => ARCHIVE,
+            ChunkLocation::Log(_) => return Err(S::Error::custom("records are still in the log")),
+        };
+        Ok(ChunkRow { first, end, timestamp_ms, bytes, shard, replica, generation })
+    };
+    chunks.iter().map(row).collect::<Result<Vec<_>, _>>()?.serialize(serializer)
 }
 
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<VecDeque<Chunk>, D::Error> {
-    let rows = Vec::<ChunkRow>::deserialize(deserializer)?;
-    Ok(rows
-        .into_iter()
-        .map(|row| Chunk {
-            first: row.first,
-            end: row.end,
-            timestamp_ms: row.timestamp_ms,
-            greatest_ms: None,
-            holes: 0,
-            bytes: row.bytes,
-            location: ChunkLocation::File(SortedFileId {
-                shard: row.shard,
-                replica: row.replica,
-                generation: row.generation,
-            }),
-        })
-        .collect())
+    let chunk = |ChunkRow { first, end, timestamp_ms, bytes, shard, replica, generation }| {
+        let file = SortedFileId { shard, replica, generation };
+        let location = if file == ARCHIVE { ChunkLocation::Remote } else { ChunkLocation::File(file) };
+        Chunk { first, end, timestamp_ms, greatest_ms: None, holes: 0, bytes, location }
+    };
+    Ok(Vec::<ChunkRow>::deserialize(deserializer)?.into_iter().map(chunk).collect())
 }

@@ -13,6 +13,7 @@ use hcube_protocol::request::{TopicInfo, TopicRef};
 use hcube_protocol::{Answer, Error, Request, RequestId};
 
 use super::producers::ArchivedProducers;
+use super::tiered::ColdClients;
 use crate::admin::Administrator;
 use crate::clients::random_changes::{QUEUE, TABLE, find_topic, random_change, write_keys};
 use crate::clients::send_until_ok;
@@ -28,7 +29,7 @@ use crate::store::{SimStore, location};
 use crate::streams::{once_in, pick};
 
 const TIMEOUT_MS: u32 = 4_000;
-const COMPACTION: [(&str, &str); 4] =
+pub(super) const COMPACTION: [(&str, &str); 4] =
     [(CLEANUP_POLICY, "compact"), (COMPACTED, "true"), (LAG_MAX, "100"), (TOMBSTONE_RETENTION, "300")];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,8 @@ pub(super) struct ArchivedCluster {
     pub admin: Administrator,
     pub producers: ArchivedProducers,
     pub load: SimLoad,
+    /// Only with tiering.
+    pub cold: Option<ColdClients>,
 }
 
 pub(super) fn settings() -> ArchiveSettings {
@@ -52,7 +55,7 @@ pub(super) fn settings() -> ArchiveSettings {
 
 impl ArchivedCluster {
     pub fn new(sim: Simulation, producers: ArchivedProducers) -> Self {
-        Self { sim, admin: Administrator::default(), producers, load: SimLoad::Idle }
+        Self { sim, admin: Administrator::default(), producers, load: SimLoad::Idle, cold: None }
     }
 
     /// Creates the topics, and enables the archive.
@@ -151,6 +154,9 @@ impl ArchivedCluster {
         let until_us = self.sim.time_us + us;
         while self.sim.step(until_us) {
             for (id, reply) in std::mem::take(&mut self.sim.replies) {
+                if let Some(cold) = &mut self.cold {
+                    cold.handle_result(&self.sim, id, &reply.result);
+                }
                 if !self.admin.handle_result(&mut self.sim, id, reply.result.clone()) {
                     self.producers.handle_result(&mut self.sim, id, reply.result);
                 }
@@ -181,6 +187,9 @@ impl ArchivedCluster {
                 }
             }
             _ => {}
+        }
+        if let Some(cold) = &mut self.cold {
+            cold.step(&mut self.sim, self.load == SimLoad::All);
         }
         let us = round_us(&mut self.sim);
         self.run_for(us);

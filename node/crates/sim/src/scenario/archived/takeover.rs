@@ -32,7 +32,7 @@ pub(super) fn after_total_loss(mut old: ArchivedCluster) -> ArchivedCluster {
     new
 }
 
-fn takeover(cluster: u128, at_ms: Option<u64>) -> RestoreOrder {
+pub(super) fn takeover(cluster: u128, at_ms: Option<u64>) -> RestoreOrder {
     let mode = RestoreMode::Takeover(settings());
     RestoreOrder {
         cluster: ClusterId(cluster),
@@ -41,6 +41,7 @@ fn takeover(cluster: u128, at_ms: Option<u64>) -> RestoreOrder {
         pinned: None,
         skips_wait: false,
         accepts_loss: false,
+        local_retention_ms: None,
     }
 }
 
@@ -196,7 +197,7 @@ fn persist<T>(sim: &mut Simulation, job: impl Fn(u64) -> ArchiveJob<T>) -> T {
     result.unwrap_or_else(|problem| violated(RESTORES, &problem.detail))
 }
 
-fn restore(old: &mut ArchivedCluster, order: &RestoreOrder) -> ArchivedCluster {
+pub(super) fn restore(old: &mut ArchivedCluster, order: &RestoreOrder) -> ArchivedCluster {
     let order = |pinned| RestoreOrder { pinned, ..order.clone() };
     let rules = old.store().restored.as_ref().map(|newest| newest.meta.access.version);
     let plan = persist(&mut old.sim, |seed| jobs::plan(ARCHIVE_CONFIG, order(None), seed));
@@ -221,6 +222,15 @@ fn restore(old: &mut ArchivedCluster, order: &RestoreOrder) -> ArchivedCluster {
         let ops = persist(&mut sim, download);
         restored.add_replicas(&disk, &ops);
         sim.machines[at].found(node, &genesis, &sim.log_config, &ops);
+    }
+    if genesis.archive.tiering.is_some() {
+        // The disks have only the newest ones.
+        let whole =
+            old.store().restore(read_only(plan.pin), &mut BTreeSet::new()).expect("no object is damaged").0;
+        restored
+            .slots
+            .iter_mut()
+            .for_each(|(shard, slot)| slot.records.clone_from(&whole.slots[shard].records));
     }
     sim.invariants.history = Some(LogHistory::new(restored));
     (0..sim.machines.len()).for_each(|at| sim.start(at));
