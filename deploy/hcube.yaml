@@ -307,6 +307,11 @@ spec:
           name: Moving
           priority: 1
           type: integer
+        - description: How long messages stay on the volumes; older ones are in the archive only
+          jsonPath: .status.archive.localRetention
+          name: Local-retention
+          priority: 1
+          type: string
         - description: Permanent cluster ID
           jsonPath: .status.clusterId
           name: Cluster
@@ -537,6 +542,11 @@ spec:
                       type: string
                     interval:
                       description: Time between two restore points, from `1s` to `1h`. The default is `30s`.
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}[smhd]$
+                      type: string
+                    localRetention:
+                      description: How long messages stay on the volumes, such as `1h`. The archive then has the ONLY copy of older ones, and scaling copies little. Removing this field brings all messages back to the volumes.
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}[smhd]$
                       type: string
@@ -821,9 +831,9 @@ spec:
                   type: object
                 replicas:
                   default: 3
-                  description: Number of peers. The operator never changes this field, so `kubectl scale` and autoscalers can set it.
+                  description: Number of peers. The operator never changes this field, so `kubectl scale` and autoscalers can set it. 0 stops all peers, and keeps their volumes.
                   maximum: 1024.0
-                  minimum: 1.0
+                  minimum: 0.0
                   type: integer
                 replicationFactor:
                   default: 3
@@ -1597,8 +1607,8 @@ spec:
                   type: object
               type: object
               x-kubernetes-validations:
-                - message: replicas must be at least replicationFactor (3 by default), as each replica needs its own peer
-                  rule: self.replicas >= self.replicationFactor
+                - message: replicas must be at least replicationFactor (3 by default), as each replica needs its own peer; 0 stops all
+                  rule: self.replicas >= self.replicationFactor || self.replicas == 0
                 - message: restore requires archive, which it takes over, or restore.url, which it only reads
                   rule: "!has(self.restore) || has(self.restore.url) || has(self.archive)"
                 - message: restore.topics requires restore.url, because a part of an archive cannot continue it
@@ -1617,12 +1627,21 @@ spec:
                       description: Size of the messages in the last checkpoint.
                       minimum: 0.0
                       type: integer
+                    localRetention:
+                      description: How long messages stay on the volumes, or `returning` until all are back there.
+                      nullable: true
+                      type: string
                     newestRestorePoint:
                       description: Time of the newest restore point. It is updated twice a minute.
                       nullable: true
                       type: string
                     oldestRestorePoint:
                       description: Time of the oldest restore point.
+                      nullable: true
+                      type: string
+                    onlyCopyAt:
+                      description: The URL of the archive while it may have the only copy of some messages.
+                      maxLength: 512
                       nullable: true
                       type: string
                     pendingBytes:
@@ -1870,6 +1889,8 @@ spec:
               rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$')
             - message: storage.size cannot be reduced, because volumes cannot shrink
               rule: quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.storageSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.storageSize)) >= 0)
+            - message: the archive has the only copy of old messages, so it cannot be removed or get another url; remove archive.localRetention first, and wait until status.archive.onlyCopyAt is gone
+              rule: "!has(self.status) || !has(self.status.archive) || !has(self.status.archive.onlyCopyAt) || (has(self.spec.archive) ? self.spec.archive.url : '') in [self.status.archive.onlyCopyAt, has(oldSelf.spec.archive) ? oldSelf.spec.archive.url : '']"
             - message: slots cannot be changed after the hypercube was created
               rule: self.spec.slots == oldSelf.spec.slots || !has(self.status) || !has(self.status.clusterId) || (has(self.status.slots) && self.spec.slots == self.status.slots.total)
             - message: storage.storageClassName cannot be changed after the hypercube was created

@@ -16,9 +16,15 @@ pub(crate) fn settings(spec: &HypercubeSpec) -> Result<Option<(StoreAddress, Arc
         let error = || format!("archive.{field} must be a number with s, m, h or d");
         text.as_deref().map(|text| duration_ms(text).ok_or_else(error)).transpose()
     };
-    let schedule = ArchiveSchedule::default()
+    let mut schedule = ArchiveSchedule::default()
         .with(parse("interval", &archive.interval)?, parse("window", &archive.window)?);
-    schedule.check().map_err(|problem| format!("archive.{}", problem.detail))?;
+    schedule.local_retention_ms = parse("localRetention", &archive.local_retention)?;
+    schedule.check().map_err(|problem| {
+        format!("archive.{}", problem.detail.replace("local-retention", "localRetention"))
+    })?;
+    if archive.local_retention.is_some() && spec.feature_level.is_some_and(|level| level < feature::TIERING) {
+        return Err(format!("archive.localRetention requires featureLevel {} or higher", feature::TIERING));
+    }
     Ok(Some((address(spec, ARCHIVE, &archive.url, &archive.access)?, schedule)))
 }
 
@@ -95,9 +101,16 @@ fn address(
     Ok(address)
 }
 
+const UNITS: [(char, u64); 4] = [('d', 86_400_000), ('h', 3_600_000), ('m', 60_000), ('s', 1000)];
+
+/// In the largest unit that divides it.
+pub(crate) fn duration_text(ms: u64) -> String {
+    let (unit, size) = UNITS.into_iter().find(|(_, size)| ms.is_multiple_of(*size)).unwrap_or(('s', 1000));
+    format!("{}{unit}", ms / size)
+}
+
 fn duration_ms(text: &str) -> Option<u64> {
-    let units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-    units.into_iter().find_map(|(unit, ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms))
+    UNITS.into_iter().find_map(|(unit, ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms))
 }
 
 /// With milliseconds, so that it selects the same restore point in `restore.at`.

@@ -76,7 +76,14 @@ pub(crate) async fn observe(
     observed.view = match cluster {
         // A peer that has not joined a cluster would delay its response until it has.
         Some(cluster) => {
-            cluster_view(context, cluster, &observed, peers.get(..members).unwrap_or_default()).await
+            cluster_view(
+                context,
+                cluster,
+                hypercube.spec.replicas,
+                &observed,
+                peers.get(..members).unwrap_or_default(),
+            )
+            .await
         }
         None => None,
     };
@@ -165,6 +172,7 @@ async fn request_reports(
 async fn cluster_view(
     context: &Context,
     cluster: ClusterId,
+    replicas: u16,
     observed: &ObservedState,
     peers: &[PeerEndpoint],
 ) -> Option<ObservedCluster> {
@@ -180,7 +188,13 @@ async fn cluster_view(
             let health = request_health(context, &placement, observed, peers).await;
             let has_archive = placement.feature_level >= hcube_core::feature::ARCHIVE;
             let archive = if has_archive { context.peers.archive(peer).await.ok() } else { None };
-            return Some(ObservedCluster { members, cluster: placement, balancing, health, archive });
+            let has_surplus = members.members.len() > usize::from(replicas);
+            let disks = if has_surplus {
+                context.peers.disks(peer).await.unwrap_or_default().disks
+            } else {
+                Vec::new()
+            };
+            return Some(ObservedCluster { members, cluster: placement, balancing, health, archive, disks });
         }
     }
     None

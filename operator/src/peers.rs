@@ -13,6 +13,7 @@ use hcube_api::health::ClusterHealth;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{CreateTopic, MessageBytes, PatchTopic, TopicDetails, TopicSummary};
+use hcube_api::usage::DiskList;
 use hcube_client::{Error, Name};
 use hcube_core::ids::{ClusterId, Incarnation, NodeId};
 
@@ -88,6 +89,7 @@ pub trait PeerClient: Send + Sync {
     fn members<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Members, Error>>;
     fn cluster<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Cluster, Error>>;
     fn health<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ClusterHealth, Error>>;
+    fn disks<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<DiskList, Error>>;
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>>;
     fn archive<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ArchiveOverview, Error>>;
     fn restore<'a>(

@@ -8,6 +8,7 @@ mod archive;
 mod bootstrap;
 mod data_loss;
 mod directories;
+mod drain_guard;
 pub(crate) mod feature_level;
 mod memory;
 mod name_resolution;
@@ -83,6 +84,10 @@ pub fn plan(input: PlanInput<'_>) -> ReconcilePlan {
         warnings: Vec::new(),
         failing: BTreeSet::new(),
     };
+    if input.is_stopped() {
+        // No member leaves, and no volume changes.
+        return plan;
+    }
     if let BootstrapPhase::InProgress(cluster) | BootstrapPhase::Done(cluster) = input.phase() {
         old_data::plan(input, cluster, &mut plan);
     }
@@ -121,6 +126,11 @@ impl<'i> PlanInput<'i> {
             Some(cluster) if self.status.bootstrapped => BootstrapPhase::Done(cluster),
             Some(cluster) => BootstrapPhase::InProgress(cluster),
         }
+    }
+
+    /// Whether the spec asks for no pod at all.
+    pub(crate) fn is_stopped(self) -> bool {
+        self.spec.replicas == 0
     }
 
     /// Returns the peers' view of `cluster`, unless they belong to another one.

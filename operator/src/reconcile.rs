@@ -194,7 +194,7 @@ fn interval(plan: &ReconcilePlan, status: &HypercubeStatus) -> Duration {
     let is_true = |condition| conditions::status(&status.conditions, condition) == Some(true);
     let is_changing = !plan.actions.is_empty()
         || [conditions::RECONCILING, conditions::DRAINING, conditions::REBALANCING].into_iter().any(is_true)
-        || !is_true(conditions::READY);
+        || !is_true(conditions::READY) && plan.replicas > 0;
     match (is_changing, is_true(conditions::STALLED)) {
         (true, false) => ACTIVE_INTERVAL,
         (true, true) => STALLED_INTERVAL,

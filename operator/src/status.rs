@@ -81,7 +81,8 @@ pub(crate) fn compute(
             }
         }
     }
-    status.replicas = i32::try_from(status.members.len()).unwrap_or(i32::MAX);
+    let peers = if input.is_stopped() { input.observed.pods.len() } else { status.members.len() };
+    status.replicas = i32::try_from(peers).unwrap_or(i32::MAX);
     status
 }
 

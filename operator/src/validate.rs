@@ -18,7 +18,7 @@ pub fn errors(spec: &HypercubeSpec) -> Vec<String> {
     };
     let (replicas, replication) = (spec.replicas, spec.replication_factor);
     let max = limits::PEERS_MAX;
-    check((1..=max).contains(&replicas), format!("replicas must be between 1 and {max}, not {replicas}"));
+    check(replicas <= max, format!("replicas must be between 0 and {max}, not {replicas}"));
     check(
         [1, 3, 5, 7].contains(&replication),
         format!("replicationFactor must be 1, 3, 5 or 7, not {replication}"),
@@ -119,7 +119,6 @@ mod tests {
     #[test]
     fn each_error_names_its_field() {
         for (spec, field) in [
-            (json!({"replicas": 0, "replicationFactor": 1}), "replicas"),
             (json!({"replicationFactor": 2}), "replicationFactor"),
             (json!({"replicas": 2}), "replicas"),
             (json!({"slots": 48}), "slots"),

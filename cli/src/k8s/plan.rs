@@ -47,7 +47,7 @@ pub async fn run(
     output: &Output,
 ) -> anyhow::Result<()> {
     let objects = objects(replicas, hypercube, names, claims);
-    // The API server rejects fewer peers than replicas of a slot, so there is nothing to plan.
+    // The API server rejects fewer peers than replicas of a slot, and a stop moves none.
     let planned = match replicas < u16::from(hypercube.spec.replication_factor) {
         true => None,
         false => {
@@ -70,18 +70,22 @@ fn objects(
     names: &ObjectNames,
     claims: &[PersistentVolumeClaim],
 ) -> ObjectChanges {
-    let now = hypercube.spec.replicas;
+    // A stopped hypercube keeps its members.
+    let members = hypercube.status.as_ref().map_or(0, |status| status.members.len());
+    let now = Some(hypercube.spec.replicas)
+        .filter(|now| *now > 0)
+        .unwrap_or(u16::try_from(members).unwrap_or(u16::MAX));
     let pods = |ordinals: Range<u16>| ordinals.map(|ordinal| names.pod(ordinal)).collect::<Vec<_>>();
     let volumes = |ordinals: Range<u16>| ordinals.map(|ordinal| names.claim(ordinal)).collect::<Vec<_>>();
     let (added, removed) = (now..replicas, replicas..now);
     let exists = |volume: &String| claims.iter().any(|claim| claim.metadata.name.as_ref() == Some(volume));
-    let unused: Vec<String> = volumes(removed.clone()).into_iter().rev().collect();
+    let unused: Vec<String> = volumes(removed.clone()).into_iter().rev().filter(|_| replicas > 0).collect();
     let (deleted, retained) = match hypercube.spec.storage.when_scaled {
         WhenScaled::Delete => (unused, Vec::new()),
         WhenScaled::Retain => (Vec::new(), unused),
     };
     ObjectChanges {
-        replicas_now: now,
+        replicas_now: hypercube.spec.replicas,
         replicas,
         pods_added: pods(added.clone()),
         pods_removed: pods(removed).into_iter().rev().collect(),
@@ -101,7 +105,7 @@ fn blockers(
 ) -> Vec<String> {
     let mut blockers = Vec::new();
     let least = hypercube.spec.replication_factor;
-    if replicas < u16::from(least) {
+    if (1..u16::from(least)).contains(&replicas) {
         blockers.push(format!("replicas must be at least {least}, the replicationFactor"));
     }
     if hypercube.spec.paused {
@@ -127,7 +131,14 @@ fn describe(objects: &ObjectChanges) -> String {
     for (title, list) in [
         ("new pods", &objects.pods_added),
         ("new volumes", &objects.volumes_added),
-        ("removed pods, each after its drain", &objects.pods_removed),
+        (
+            if *replicas == 0 {
+                "stopped pods, whose volumes stay"
+            } else {
+                "removed pods, each after its drain"
+            },
+            &objects.pods_removed,
+        ),
         ("deleted volumes (whenScaled: Delete)", &objects.volumes_deleted),
         ("retained volumes (whenScaled: Retain)", &objects.volumes_retained),
     ] {

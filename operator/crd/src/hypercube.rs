@@ -93,6 +93,13 @@ pub use storage::{StorageSpec, WhenScaled};
         priority = 1
     ),
     printcolumn(
+        name = "Local-retention",
+        type_ = "string",
+        json_path = ".status.archive.localRetention",
+        description = "How long messages stay on the volumes; older ones are in the archive only",
+        priority = 1
+    ),
+    printcolumn(
         name = "Cluster",
         type_ = "string",
         json_path = ".status.clusterId",
@@ -112,6 +119,11 @@ pub use storage::{StorageSpec, WhenScaled};
         || (has(self.status) && has(self.status.storageSize) \
         && quantity(self.spec.storage.size).compareTo(quantity(self.status.storageSize)) >= 0)")
         .message("storage.size cannot be reduced, because volumes cannot shrink"),
+    validation = Rule::new("!has(self.status) || !has(self.status.archive) || !has(self.status.archive.onlyCopyAt) \
+        || (has(self.spec.archive) ? self.spec.archive.url : '') \
+        in [self.status.archive.onlyCopyAt, has(oldSelf.spec.archive) ? oldSelf.spec.archive.url : '']")
+        .message("the archive has the only copy of old messages, so it cannot be removed or get another url; remove \
+            archive.localRetention first, and wait until status.archive.onlyCopyAt is gone"),
     // Before the cluster has an ID, no volume holds data. Later, only the actual number of slots is accepted.
     validation = Rule::new("self.spec.slots == oldSelf.spec.slots || !has(self.status) || !has(self.status.clusterId) \
         || (has(self.status.slots) && self.spec.slots == self.status.slots.total)")
@@ -125,8 +137,8 @@ pub use storage::{StorageSpec, WhenScaled};
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("self.replicas >= self.replicationFactor")
-        .message("replicas must be at least replicationFactor (3 by default), as each replica needs its own peer"),
+    validation = Rule::new("self.replicas >= self.replicationFactor || self.replicas == 0")
+        .message("replicas must be at least replicationFactor (3 by default), as each replica needs its own peer; 0 stops all"),
     validation = Rule::new("!has(self.restore) || has(self.restore.url) || has(self.archive)")
         .message("restore requires archive, which it takes over, or restore.url, which it only reads"),
     validation = Rule::new("!has(self.restore) || has(self.restore.url) || !has(self.restore.topics)")
@@ -136,9 +148,10 @@ pub use storage::{StorageSpec, WhenScaled};
         .message("hosts must be host names or IP addresses without ports, such as hcube.example.org or 192.0.2.7")
 )]
 pub struct HypercubeSpec {
-    /// Number of peers. The operator never changes this field, so `kubectl scale` and autoscalers can set it.
+    /// Number of peers. The operator never changes this field, so `kubectl scale` and autoscalers can set it. 0 stops all
+    /// peers, and keeps their volumes.
     #[serde(default = "replicas_default")]
-    #[schemars(range(min = 1, max = 1024))]
+    #[schemars(range(min = 0, max = 1024))]
     pub replicas: u16,
     /// Number of slots. Each slot is a replicated log, and all topics share the slots. A power of two. Cannot be
     /// changed after the hypercube was created.

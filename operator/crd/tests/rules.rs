@@ -119,6 +119,24 @@ fn immutable_fields_cannot_change() {
 }
 
 #[test]
+fn an_archive_with_the_only_copy_keeps_its_url() {
+    let with = |url: Option<&str>, only_copy_at: Option<&str>| {
+        let mut object = hypercube(url.map_or(json!({}), |url| json!({"archive": {"url": url}})));
+        object["status"] = only_copy_at
+            .map_or(json!({}), |url| json!({"archive": {"bytes": 0, "pendingBytes": 0, "onlyCopyAt": url}}));
+        object
+    };
+    let is_accepted = |old, new, only_copy_at| {
+        validate::<Hypercube>(&with(new, only_copy_at), Some(&with(old, only_copy_at))).is_empty()
+    };
+    let (one, other) = (Some("s3://one"), Some("s3://other"));
+    assert!(is_accepted(one, None, None) && is_accepted(one, other, None) && is_accepted(one, one, one));
+    assert!(!is_accepted(one, None, one) && !is_accepted(one, other, one));
+    // A change that came before the status can be undone, and does not block the updates of the status.
+    assert!(is_accepted(other, one, one) && is_accepted(None, one, one) && is_accepted(None, None, one));
+}
+
+#[test]
 fn storage_class_can_have_its_former_name() {
     let with = |storage: Value| {
         let mut object = hypercube(json!({"storage": storage}));

@@ -7,6 +7,7 @@ use hcube_api::archive::ArchiveOverview;
 use hcube_api::cluster::{Cluster, SlotPlacement};
 use hcube_api::health::ClusterHealth;
 use hcube_api::load::Balancing;
+use hcube_api::usage::PeerDisk;
 use hcube_core::ids::{ClusterId, NodeId};
 use hcube_crd::Amount;
 
@@ -122,6 +123,8 @@ pub struct ObservedCluster {
     pub health: Option<ClusterHealth>,
     /// Likewise.
     pub archive: Option<ArchiveOverview>,
+    /// Those that are known. Only read while there are surplus members.
+    pub disks: Vec<PeerDisk>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -17,6 +17,7 @@ use hcube_api::health::ClusterHealth;
 use hcube_api::kafka_groups::KafkaGroupDescription;
 use hcube_api::load::Balancing;
 use hcube_api::topics::{TopicDetails, TopicPatch, TopicSummary};
+use hcube_api::usage::DiskList;
 use hcube_client::{Admin, Client, ClientBuilder, Error, Name};
 use hcube_core::ids::Incarnation;
 
@@ -61,6 +62,10 @@ impl PeerClient for HttpPeerClient {
 
     fn health<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<ClusterHealth, Error>> {
         with_client(peer, READ_TIMEOUT, |client| async move { client.cluster_health().await }.boxed()).boxed()
+    }
+
+    fn disks<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<DiskList, Error>> {
+        with_client(peer, READ_TIMEOUT, |client| async move { client.disks().await }.boxed()).boxed()
     }
 
     fn balancing<'a>(&'a self, peer: &'a PeerEndpoint) -> BoxFuture<'a, Result<Balancing, Error>> {

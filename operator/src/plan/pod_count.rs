@@ -1,4 +1,4 @@
-//! Plans the number of pods. A pod is only removed after its peer has left the cluster.
+//! Plans the number of pods. Unless all stop, a pod is only removed after its peer has left the cluster.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,11 @@ use crate::observe::state::{IdentityReply, ObservedCluster};
 
 pub(super) fn replicas(input: PlanInput<'_>) -> u16 {
     let desired = input.spec.replicas;
-    let present = input.observed.stateful_set.as_ref().map(|set| set.replicas);
+    if input.is_stopped() {
+        return 0;
+    }
+    // After a stop, all members start again. Surplus ones are then drained.
+    let present = input.observed.stateful_set.as_ref().map(|set| set.replicas).filter(|pods| *pods > 0);
     let phase = input.phase();
     let view = match phase {
         BootstrapPhase::Done(cluster) => input.view(cluster),
@@ -42,9 +46,10 @@ pub(super) fn report_manual_scaling(input: PlanInput<'_>, plan: &mut ReconcilePl
     let Some(set) = &input.observed.stateful_set else { return };
     let Some(applied) = set.applied_replicas.filter(|applied| *applied != set.replicas) else { return };
     let (name, pods, replication) = (&input.names.name, set.replicas, input.spec.replication_factor);
-    let scale = input.kubectl(&format!("scale hypercube/{name} --replicas={}", pods.max(replication.into())));
+    let replicas = if pods == 0 { 0 } else { pods.max(replication.into()) };
+    let scale = input.kubectl(&format!("scale hypercube/{name} --replicas={replicas}"));
     let advice = match pods {
-        0 => "to stop all pods, set spec.paused first. To change the number of peers".to_owned(),
+        0 => "to stop all pods".to_owned(),
         _ if pods < replication.into() => {
             format!("replicationFactor {replication} needs as many peers. To change their number")
         }

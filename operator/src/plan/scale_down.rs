@@ -3,10 +3,11 @@
 
 use hcube_api::admin::MemberStatus;
 use hcube_api::cluster::MemberState;
+use hcube_core::feature;
 use hcube_core::ids::ClusterId;
 use hcube_core::limits::DRAINS_MAX;
 
-use super::{PlanAction, PlanInput, ReconcilePlan, Severity, pod_count};
+use super::{PlanAction, PlanInput, ReconcilePlan, Severity, drain_guard, pod_count};
 use crate::count::counted;
 use crate::observe::state::{IdentityReply, ObservedCluster};
 
@@ -36,7 +37,7 @@ fn cancel_drains(input: PlanInput<'_>, view: &ObservedCluster, plan: &mut Reconc
     }
 }
 
-/// Drains surplus members, a few at a time. Removes the highest one once it is empty and its clients have moved.
+/// Drains surplus members. Removes the highest one once it is empty and its clients have moved.
 fn drain_and_remove(
     input: PlanInput<'_>,
     cluster: ClusterId,
@@ -44,7 +45,9 @@ fn drain_and_remove(
     plan: &mut ReconcilePlan,
 ) {
     let highest = view.peers().saturating_sub(1);
-    for ordinal in (input.spec.replicas..view.peers()).rev().take(DRAINS_MAX) {
+    let at_once = if view.cluster.feature_level < feature::TIERING { DRAINS_MAX } else { usize::MAX };
+    let blocker = drain_guard::blocker(input, view);
+    for ordinal in (input.spec.replicas..view.peers()).rev().take(at_once) {
         let Some(member) = view.member_at(ordinal) else { continue };
         let node = member.node_id;
         // The repeated removal of a predecessor would succeed, and mark the claim of the present member as retired.
@@ -53,6 +56,9 @@ fn drain_and_remove(
             return plan.wait("MembersOutdated", message);
         }
         if !is_leaving(member) {
+            if let Some((reason, message)) = blocker {
+                return plan.wait(reason, message);
+            }
             plan.act(PlanAction::Drain { ordinal, node });
             continue;
         }

@@ -119,7 +119,7 @@ pub(crate) fn progress(spec: &HypercubeSpec, secrets: &HypercubeSecrets) -> Opti
 fn is_rolled_out(input: PlanInput<'_>, secrets: &HypercubeSecrets) -> bool {
     let Some(set) = &input.observed.stateful_set else { return false };
     let Some(revision) = &set.revision else { return false };
-    let complete = input.observed.pods.len() == usize::from(set.replicas);
+    let complete = set.replicas > 0 && input.observed.pods.len() == usize::from(set.replicas);
     let is_current =
         |pod: &ObservedPod| pod.ready && !pod.terminating && pod.revision.as_ref() == Some(revision);
     set.secrets_version == secrets.version() && complete && input.observed.pods.values().all(is_current)

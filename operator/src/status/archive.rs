@@ -5,7 +5,7 @@ use hcube_crd::conditions::{ARCHIVING, ConditionDraft};
 use hcube_crd::hypercube::RestorePointsStatus;
 use hcube_health::cause;
 
-use crate::archive::{reason, time_text};
+use crate::archive::{duration_text, reason, time_text};
 use crate::plan::PlanInput;
 
 pub(super) fn restore_points(archive: &ArchiveOverview) -> Option<RestorePointsStatus> {
@@ -14,6 +14,10 @@ pub(super) fn restore_points(archive: &ArchiveOverview) -> Option<RestorePointsS
         newest_restore_point: archive.newest_restore_point_ms.map(time_text),
         bytes: archive.bytes,
         pending_bytes: archive.pending_bytes,
+        only_copy_at: archive.store.as_ref().filter(|_| archive.has_only_copy).map(|store| store.url.clone()),
+        local_retention: archive
+            .has_only_copy
+            .then(|| archive.schedule.local_retention_ms.map_or_else(|| "returning".into(), duration_text)),
     })
 }
 

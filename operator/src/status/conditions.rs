@@ -17,6 +17,9 @@ const SEE_STALLED: &str = "the spec is not reached; see the message of the condi
 
 /// Returns the conditions in the order of [`hcube_crd::conditions::ALL`].
 pub(crate) fn conditions(input: PlanInput<'_>, plan: &ReconcilePlan) -> Vec<ConditionDraft> {
+    if input.is_stopped() && !input.spec.paused {
+        return stopped(input, plan);
+    }
     let view = match input.phase() {
         BootstrapPhase::Done(cluster) => input.view(cluster),
         BootstrapPhase::New | BootstrapPhase::InProgress(_) => None,
@@ -33,6 +36,25 @@ pub(crate) fn conditions(input: PlanInput<'_>, plan: &ReconcilePlan) -> Vec<Cond
         draining(plan, view),
         rebalancing(view),
         degraded,
+    ]
+}
+
+fn stopped(input: PlanInput<'_>, plan: &ReconcilePlan) -> Vec<ConditionDraft> {
+    let peers = input.status.members.len().max(input.spec.replication_factor.into());
+    let start = input.kubectl(&format!("scale hypercube/{} --replicas={peers}", input.names.name));
+    let message =
+        format!("replicas is 0, so all peers stop, and their volumes stay; start them with {start}");
+    let is_stopping = !input.observed.pods.is_empty();
+    let draft = |kind, status| {
+        ConditionDraft::new(kind, status, if is_stopping { "Stopping" } else { "Stopped" }, &message)
+    };
+    vec![
+        draft(READY, false),
+        stalled(plan, None),
+        draft(RECONCILING, is_stopping),
+        draft(DRAINING, false),
+        draft(REBALANCING, false),
+        draft(DEGRADED, false),
     ]
 }
 

@@ -109,6 +109,40 @@ fn a_volume_holds_the_archive_and_a_takeover_can_skip_its_wait() {
     let _ = new.wait_until("is Archiving", |object| holds(object, "Archiving", true));
 }
 
+#[test]
+fn the_only_copy_cannot_be_removed_and_survives_a_stop() {
+    let namespace = Namespace::exclusive("hct-tiering");
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    namespace.apply(&[json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "archive"}, "spec": claim})]);
+    let mut spec = spec(3);
+    spec["archive"] = json!({"url": "file:///archive/demo", "claimName": "archive", "interval": "1s", "localRetention": "1s"});
+    let demo = Hypercube::apply(&namespace, "demo", &spec, 3);
+    demo.create_topic("bills", PARTITIONS);
+    let _ = demo.hcube(&["publish", "bills", "1", "2", "3"]).ok();
+    let _ = demo.wait_until("has the only copy", |object| {
+        object["status"]["archive"]["onlyCopyAt"] == "file:///archive/demo"
+    });
+    for archive in [Value::Null, json!({"url": "file:///archive/other"})] {
+        assert!(demo.patch(&json!({"archive": archive})).expect_code(1).stderr.contains("only copy"));
+    }
+
+    demo.scale(4);
+    let _ = demo.wait_complete();
+    demo.scale(0);
+    let _ = demo.wait_until("has stopped", |object| {
+        holds(object, "Ready", false) && holds(object, "Reconciling", false)
+    });
+    assert!(demo.pods().is_empty());
+    demo.scale(3);
+    let _ = demo.wait_complete();
+    assert_eq!(values(&demo, "bills"), ["1", "2", "3"]);
+
+    let _ = demo.patch(&json!({"archive": {"localRetention": null}})).ok();
+    let _ = demo
+        .wait_until("has all messages back", |object| object["status"]["archive"]["onlyCopyAt"].is_null());
+    let _ = demo.patch(&json!({"archive": null})).ok();
+}
+
 /// The committed messages, sorted.
 fn values(demo: &Hypercube<'_>, topic: &str) -> Vec<String> {
     let mut values: Vec<String> = demo.hcube(&["pull", topic]).ok().lines().map(str::to_owned).collect();

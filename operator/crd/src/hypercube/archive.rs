@@ -26,6 +26,11 @@ pub struct ArchiveSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("pattern" = DURATION_PATTERN))]
     pub window: Option<String>,
+    /// How long messages stay on the volumes, such as `1h`. The archive then has the ONLY copy of older ones, and scaling copies little.
+    /// Removing this field brings all messages back to the volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("pattern" = DURATION_PATTERN))]
+    pub local_retention: Option<String>,
 }
 
 /// Access to an object store.
@@ -99,4 +104,11 @@ pub struct RestorePointsStatus {
     pub bytes: u64,
     /// Size of the messages that it has left for the next ones.
     pub pending_bytes: u64,
+    /// The URL of the archive while it may have the only copy of some messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub only_copy_at: Option<String>,
+    /// How long messages stay on the volumes, or `returning` until all are back there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_retention: Option<String>,
 }

@@ -2,6 +2,8 @@
 
 use hcube_api::admin::PeerIdentity;
 use hcube_api::cluster::MemberState;
+use hcube_api::usage::PeerDisk;
+use hcube_core::feature;
 use hcube_core::ids::{Incarnation, NodeId, Vertex};
 use hcube_crd::conditions::RECONCILING;
 use serde_json::json;
@@ -40,7 +42,7 @@ fn pods_join_in_the_order_of_their_vertices() {
 fn peer_is_drained_and_removed_before_its_pod_is_deleted() {
     let desired = || PlanScenario::healthy(5, json!({"replicas": 3}));
     for (scenario, steps) in [
-        // Two drains at a time, from the highest vertex down.
+        // From the highest vertex down.
         (desired(), "5 pods, drain 4, drain 3"),
         (desired().leaving(4, 2).leaving(3, 7), "5 pods"),
         // The Service still has the peer.
@@ -243,4 +245,61 @@ fn joining_peer_does_not_block_the_next_one() {
         .empty(5..6)
         .member(4, |member| member.state = MemberState::Joining);
     assert_eq!(scenario.steps(), "6 pods, add 5");
+}
+
+#[test]
+fn no_replicas_stop_all_pods_and_any_number_starts_all_members() {
+    let stopping = PlanScenario::healthy(5, json!({"replicas": 0}));
+    assert_eq!(stopping.steps(), "0 pods");
+    assert_eq!(stopping.condition(RECONCILING).reason, "Stopping");
+
+    let stopped = |replicas: u16| {
+        let running = PlanScenario::healthy(5, json!({"replicas": replicas})).status_members(5).set(0);
+        let mut scenario = (0..5).fold(running, PlanScenario::without_pod);
+        scenario.observed.view = None;
+        scenario
+    };
+    let condition = stopped(0).condition(RECONCILING);
+    assert_eq!((condition.status, condition.reason.as_str()), (Some(false), "Stopped"));
+    assert!(condition.message.ends_with("--replicas=5`"), "{}", condition.message);
+    assert_eq!([0, 3, 7].map(|replicas| stopped(replicas).steps()), ["0 pods", "5 pods", "7 pods"]);
+}
+
+#[test]
+fn all_surplus_peers_drain_at_once_from_the_level_of_tiering_on() {
+    let at = |level| {
+        PlanScenario::healthy(7, json!({"replicas": 3}))
+            .cluster(|cluster| cluster.feature_level = level)
+            .steps()
+    };
+    assert_eq!(at(feature::TIERING - 1), "7 pods, drain 6, drain 5");
+    assert_eq!(at(feature::TIERING), "7 pods, drain 6, drain 5, drain 4, drain 3");
+}
+
+#[test]
+fn no_drain_begins_that_could_not_end() {
+    let shrinking = || PlanScenario::healthy(5, json!({"replicas": 3}));
+    let down = shrinking().pod(1, |pod| pod.ready = false);
+    assert_eq!(
+        (down.steps().as_str(), down.reasons(Severity::Waiting)),
+        ("5 pods", vec!["RemainingPeerDown"])
+    );
+    assert_eq!(shrinking().pod(4, |pod| pod.ready = false).steps(), "5 pods, drain 4, drain 3");
+
+    let with_free = |free_mib: u64| {
+        let mut scenario = shrinking();
+        let view = scenario.observed.view.as_mut().unwrap();
+        for member in &view.members.members {
+            let mut disk = PeerDisk::new(member.label.clone());
+            (disk.message_bytes, disk.free_bytes) = (600 << 20, Some(free_mib << 20));
+            view.disks.push(disk);
+        }
+        scenario
+    };
+    assert_eq!(with_free(510).steps(), "5 pods, drain 4, drain 3");
+    let small = with_free(490);
+    assert_eq!(
+        (small.steps().as_str(), small.reasons(Severity::Waiting)),
+        ("5 pods", vec!["VolumesTooSmall"])
+    );
 }

@@ -253,6 +253,7 @@ impl PlanScenario {
         self.observed.view = Some(ObservedCluster {
             archive: None,
             balancing: None,
+            disks: Vec::new(),
             health: None,
             members: Members {
                 cluster_id: CLUSTER,

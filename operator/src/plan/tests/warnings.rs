@@ -42,7 +42,7 @@ fn a_killed_pod_that_is_ready_again_is_only_a_warning() {
 
 #[test]
 fn scaling_the_stateful_set_is_undone_and_names_the_command() {
-    for (pods, replicas) in [(0, 3), (1, 3), (5, 5)] {
+    for (pods, replicas) in [(0, 0), (1, 3), (5, 5)] {
         let mut scenario = PlanScenario::healthy(3, json!({}));
         scenario.observed.stateful_set.as_mut().unwrap().replicas = pods;
         let plan = scenario.plan();
