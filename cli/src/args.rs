@@ -122,7 +122,7 @@ pub struct Global {
 /// Subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a local hypercube, kill a leader while messages are published, and check them
+    /// Start a local hypercube, kill a leader and scale while messages are published, and check them
     Demo(DemoArgs),
     /// Run a hypercube as processes on this machine
     #[command(subcommand)]

@@ -30,7 +30,7 @@ mod resize;
 
 pub use launch::SEGMENT_BYTES;
 pub use membership::Started;
-pub use resize::{RESIZE_INTERVAL, ResizeStep, StepOutcome, pending_slots};
+pub use resize::{PEERS_MAX, RESIZE_INTERVAL, ResizeStep, StepOutcome, pending_slots};
 
 /// Timeout for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);

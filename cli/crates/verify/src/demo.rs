@@ -1,4 +1,4 @@
-//! `hcube demo`: publishes an event feed to a local hypercube and kills a leader in the middle.
+//! `hcube demo`: publishes an event feed to a local hypercube, kills a leader in the middle, and scales.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use hcube_local::ports;
 mod args;
 mod audit;
 mod feed;
+mod scaling;
 mod scenario;
 mod subscriber;
 
@@ -84,7 +85,7 @@ impl<'o> DemoReport<'o> {
 pub async fn run(args: DemoArgs, output: &Output) -> anyhow::Result<()> {
     let dir =
         tempfile::Builder::new().prefix("hcube-demo-").tempdir().context("cannot create a directory")?;
-    let base_port = ports::find_free(args.peers)?;
+    let base_port = ports::find_free(args.peers + 1)?;
     let options =
         FleetOptions { peers: Some(args.peers), base_port: Some(base_port), ..FleetOptions::default() };
     let mut fleet = Fleet::open_or_create(dir.path(), options, Lifetime::Attached).await?;

@@ -15,7 +15,7 @@ use super::{Fleet, POLL};
 use crate::cluster_dir::PendingResize;
 
 /// Maximum number of peers, limited by the port ranges.
-const PEERS_MAX: u16 = 64;
+pub const PEERS_MAX: u16 = 64;
 /// Timeout for one status request, including retries.
 const STATUS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 

@@ -15,10 +15,10 @@ use tokio::task::JoinSet;
 
 use super::audit::{AuditResult, RecordPosition, audit};
 use super::subscriber::LiveSubscriber;
-use super::{DemoReport, client_at, feed};
+use super::{DemoReport, client_at, feed, scaling};
 
 /// Partitions of the topic for the feed.
-const PARTITIONS: u16 = 8;
+pub const PARTITIONS: u16 = 8;
 /// Delay between two events. Publishing the feed takes about seven seconds, so that the kill happens in the middle.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(4);
 /// Earthquakes from this magnitude are also published to a second topic.
@@ -61,7 +61,8 @@ pub async fn run(fleet: &mut Fleet, report: &mut DemoReport<'_>) -> anyhow::Resu
     let published = publish_feed(fleet, report, &topic, &events, &roles).await?;
     let read = read_all(&only(fleet, roles.reader)?, &quakes).await?;
     compare(fleet, report, &events, &published, &read, subscriber, &roles).await?;
-    restart(fleet, report, &quakes, &read, &roles).await
+    restart(fleet, report, &quakes, &read, &roles).await?;
+    scaling::run(fleet, report, &events).await
 }
 
 async fn start(fleet: &mut Fleet, report: &DemoReport<'_>) -> anyhow::Result<()> {
@@ -364,7 +365,7 @@ fn only(fleet: &Fleet, vertex: Vertex) -> anyhow::Result<Client> {
     Ok(client_at(fleet, vertex)?.only(fleet.endpoint(vertex).parse()?)?)
 }
 
-async fn read_all(client: &Client, topic: &Name) -> anyhow::Result<Vec<Message>> {
+pub async fn read_all(client: &Client, topic: &Name) -> anyhow::Result<Vec<Message>> {
     let mut consumer = client.consumer(topic).follow(false).build().await?;
     let mut messages = Vec::new();
     loop {
