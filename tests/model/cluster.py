@@ -90,6 +90,11 @@ class Cluster:
             self.ports = range(self.ports.start, self.ports.start + PEERS + grows)
         elif how == "restore":
             self.restore()
+        elif how == "evict":
+            # A takeover leaves all finished messages in the archive, however small they are.
+            self.restore("--local-retention", "1s")
+        elif how == "backfill":
+            self.command("archive", "enable", self.archive[1], "--local-retention", "off")
         else:
             self.check_processes()
             if how == "kill":
@@ -100,7 +105,7 @@ class Cluster:
         # Leaderships return to their peers. A change in that time could have an unknown outcome.
         time.sleep(2)
 
-    def restore(self) -> None:
+    def restore(self, *options: str) -> None:
         """Deletes the data of all peers, and restores the archive to another number of them. The certificate authority stays."""
         self.check_processes()
         self.command("archive", "checkpoint")
@@ -109,7 +114,7 @@ class Cluster:
             if path.is_dir():
                 shutil.rmtree(path)
         self.ports = range(self.ports.start, self.ports.start + PEERS + (len(self.ports) == PEERS))
-        self.command("local", "up", "--peers", len(self.ports), "--restore", *self.archive)
+        self.command("local", "up", "--peers", len(self.ports), "--restore", *self.archive, *options)
 
     def check_processes(self) -> None:
         for peer in self.command("local", "status", accepted=1)[0]["peers"]:

@@ -174,7 +174,7 @@ def restart(c: Context, how: str) -> None:
     require(any(topic.ends for topic in c.model.topics.values()))
     c.limit("peers", 1)
     c.change_cluster(how)
-    if how == "restore":
+    if how in {"restore", "evict"}:
         for producer in list(c.producers):
             expect_aborted(c, producer)
     c.http.close()
@@ -192,3 +192,15 @@ def restore_archive(c: Context) -> None:
     """All disks are lost after a restore point. Open transactions are aborted, and nothing else changes."""
     restart(c, "restore")
     expect("archive", c.http.call("describeArchive")["enabled"], True)
+
+
+@operation(0.5)
+def evict(c: Context) -> None:
+    """The messages are in the archive only. No view changes, also not with the later steps."""
+    restart(c, "evict")
+
+
+@operation(0.2)
+def backfill(c: Context) -> None:
+    """Turns the local retention off, so that the messages return to the disks during the later steps."""
+    restart(c, "backfill")
