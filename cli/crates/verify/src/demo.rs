@@ -90,8 +90,12 @@ pub async fn run(args: DemoArgs, output: &Output) -> anyhow::Result<()> {
         FleetOptions { peers: Some(args.peers), base_port: Some(base_port), ..FleetOptions::default() };
     let mut fleet = Fleet::open_or_create(dir.path(), options, Lifetime::Attached).await?;
     let mut report = DemoReport::new(output);
+    let steps = async {
+        scenario::run(&mut fleet, &mut report).await?;
+        scaling::run(&mut fleet, &mut report).await
+    };
     let finished = tokio::select! {
-        finished = scenario::run(&mut fleet, &mut report) => finished,
+        finished = steps => finished,
         () = signals::interrupted() => Err(anyhow::anyhow!("interrupted")),
     };
     let stopped = stop(fleet, &report).await;

@@ -13,6 +13,7 @@ use self::captures::{Captures, tips};
 use crate::kernel::calls::call::{CallId, CallState, Origin};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
+use crate::kernel::tiers;
 
 #[derive(Debug, Default)]
 pub(crate) struct Archiving {
@@ -40,7 +41,7 @@ impl Archiving {
 
     fn send_view(&mut self, cx: &mut Context<'_>) {
         self.is_used = true;
-        cx.send_archiver_view();
+        tiers::send_archiver_view(cx);
     }
 
     pub fn serve(&mut self, cx: &mut Context<'_>, call: CallId) {

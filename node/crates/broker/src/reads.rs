@@ -20,6 +20,7 @@ use self::watch::Watches;
 use crate::kernel::calls::call::{Blocked, Call, CallId, CallState};
 use crate::kernel::context::Context;
 use crate::kernel::notice::PeerNotice;
+use crate::kernel::tiers;
 
 /// How often a read is planned again because its records were moved.
 const READ_TRIES: u32 = 5;
@@ -92,7 +93,7 @@ impl Reads {
                 cx.calls.set_state(id, CallState::Disk);
                 // The wait time of the poll no longer applies: there are records to read.
                 cx.calls.wake_at(id, u64::MAX);
-                cx.read(shard, ReadToken::Call(id), plan);
+                tiers::start_read(cx, shard, ReadToken::Call(id), plan);
             }
             Ok(PullStep::Poll { from }) => self.poll(cx, id, from),
             Ok(PullStep::Confirm) => {

@@ -1,5 +1,7 @@
 //! What the metadata knows about the archive in object storage. It never has credentials.
 
+mod local_retention;
+
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
@@ -274,7 +276,7 @@ impl ArchiveState {
                     tiering: self.tiering,
                     ..self.disabled()
                 };
-                self.doubt_below(number);
+                self.suspect_below(number);
             }
             ArchiveChange::Configure { settings, .. } => self.settings = Some(settings),
             ArchiveChange::Disable => *self = self.disabled(),
@@ -289,7 +291,7 @@ impl ArchiveState {
             ArchiveChange::Damage { shards, damage, .. } => {
                 self.reset.extend(shards);
                 self.damage = Some(damage);
-                self.doubt_below(self.number + 1);
+                self.suspect_below(self.number + 1);
                 self.is_floor_paused = true;
             }
             ArchiveChange::Request => {
@@ -317,7 +319,7 @@ impl ArchiveState {
         if self.settings.is_some() && !failpoints::is_enabled(Failpoint::CopyKeptAfterLoss) {
             self.version += 1;
             self.reset.extend(shards);
-            self.doubt_below(self.number + 1);
+            self.suspect_below(self.number + 1);
             self.is_floor_paused = true;
         }
     }

@@ -11,7 +11,7 @@ use hcube_core::setting_names::{
     SEGMENT_MS, TIMESTAMP_AFTER, TIMESTAMP_AFTER_DEFAULT_MS, TIMESTAMP_BEFORE, TIMESTAMP_TYPE,
     TOMBSTONE_RETENTION, TRANSACTIONAL,
 };
-use hcube_core::topic::{Name, Retention, read_name, read_retention, write_retention};
+use hcube_core::topic::{KAFKA_GROUPS, Name, Retention, read_name, read_retention, write_retention};
 use serde::{Deserialize, Serialize};
 
 use super::annotations::{read_annotations, write_annotations};
@@ -171,6 +171,13 @@ impl TopicUpdate {
 }
 
 impl Meta {
+    /// Whether all records of a topic stay on the disks, also with tiering.
+    #[must_use]
+    pub fn stays_local(&self, topic: TopicId) -> bool {
+        self.topic_by_id(topic).is_some_and(|topic| topic.name.as_str() == KAFKA_GROUPS)
+            || self.may_have_holes(topic) && CompactionRules::of(self.annotations(topic)).is_some()
+    }
+
     /// The compacted topics that have a `max.compaction.lag.ms`, with that lag in milliseconds.
     pub fn compaction_deadlines(&self) -> impl Iterator<Item = (TopicId, u64)> {
         let limited = self.annotations.iter().filter(|(_, annotations)| annotations.contains_key(LAG_MAX));

@@ -12,6 +12,17 @@ use crate::PartitionId;
 use crate::slot::{AbortedBatches, SlotStateMachine};
 use crate::stored_batch::StoredBatch;
 
+/// Connects an [`crate::Action::Read`] with its [`crate::Event::ReadDone`], and names the component that gets the result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadToken {
+    /// For the call with this ID.
+    Call(u64),
+    /// For the search with which retention finds a new log start.
+    Retention(u64),
+    /// For an upload to the archive.
+    Capture(u64),
+}
+
 /// Batches to read for a pull.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPlan {

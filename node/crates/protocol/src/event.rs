@@ -9,7 +9,7 @@ use hcube_log::{LogPosition, SortedFileId, SortedFileMeta};
 
 use crate::compaction::{CompactionStep, StepResult};
 use crate::coordinator::{CoordinatorInput, CoordinatorOutput};
-use crate::disk_work::{Flush, Flushed, ReadError, ReadPlan, ReceiveError};
+use crate::disk_work::{Flush, Flushed, ReadError, ReadPlan, ReadToken, ReceiveError};
 use crate::frame::Frame;
 use crate::request::{self, Reply, Request, StoredBatch};
 use crate::watch::{LocalRecords, WatchRequest};
@@ -39,17 +39,6 @@ pub struct PublishConnection {
     /// Whether a producer that the partition does not know may begin with this batch, whatever its sequence. See
     /// `open_batches` of the broker.
     pub may_begin_anywhere: bool,
-}
-
-/// Connects an [`Action::Read`] with its [`Event::ReadDone`], and names the component that gets the result.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadToken {
-    /// For the call with this ID.
-    Call(u64),
-    /// For the search with which retention finds a new log start.
-    Retention(u64),
-    /// For an upload to the archive.
-    Capture(u64),
 }
 
 /// Input of a peer.

@@ -23,9 +23,10 @@ pub mod transaction;
 mod watch;
 
 pub use disk_work::{
-    BatchSource, Flush, FlushInput, Flushed, ReadError, ReadFilter, ReadPlan, ReceiveError, ShardState,
+    BatchSource, Flush, FlushInput, Flushed, ReadError, ReadFilter, ReadPlan, ReadToken, ReceiveError,
+    ShardState,
 };
-pub use event::{Action, ConnectionId, Event, Now, PublishConnection, ReadToken, RequestId};
+pub use event::{Action, ConnectionId, Event, Now, PublishConnection, RequestId};
 pub use frame::Frame;
 pub use merge::MergePolicy;
 pub use observations::{Illness, LinkQuality, LogMark, Observations, ObservedPeer, Pulse, PulseMarks};

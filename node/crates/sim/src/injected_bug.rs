@@ -169,23 +169,6 @@ impl InjectedBug {
         )
     }
 
-    /// The disaster of a run with tiering in which the bug shows, if it needs such a run.
-    pub fn needed_tiering(self) -> Option<crate::TieringDisaster> {
-        use crate::TieringDisaster as D;
-        use Failpoint as F;
-        Some(match self.failpoint()? {
-            F::TierBeforeConfirmation
-            | F::OpenRecordsTiered
-            | F::DisabledWithRemoteRecords
-            | F::OutageIsEmptyRead => D::TotalLoss,
-            F::TieredManifestDropped | F::ClearingWaitsForRemote => D::Fences,
-            F::TierOfOldArchiveCounts => D::SecondArchive,
-            F::EvictedAboveTieredEnd | F::SnapshotTiersIgnored => D::SmallDisks,
-            F::CopyNotCut => D::LostMajority,
-            _ => return None,
-        })
-    }
-
     /// All bugs.
     pub fn all() -> Vec<Self> {
         let simulated = [

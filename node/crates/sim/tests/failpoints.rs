@@ -20,6 +20,23 @@ fn known_seed(bug: InjectedBug, known: &str) -> Option<u64> {
     known.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
 }
 
+/// The disaster of a run with tiering in which the bug shows, if it needs such a run.
+fn needed_tiering(bug: InjectedBug) -> Option<hcube_sim::TieringDisaster> {
+    use Failpoint as F;
+    use hcube_sim::TieringDisaster as D;
+    Some(match bug.failpoint()? {
+        F::TierBeforeConfirmation
+        | F::OpenRecordsTiered
+        | F::DisabledWithRemoteRecords
+        | F::OutageIsEmptyRead => D::TotalLoss,
+        F::TieredManifestDropped | F::ClearingWaitsForRemote => D::Fences,
+        F::TierOfOldArchiveCounts => D::SecondArchive,
+        F::EvictedAboveTieredEnd | F::SnapshotTiersIgnored => D::SmallDisks,
+        F::CopyNotCut => D::LostMajority,
+        _ => return None,
+    })
+}
+
 /// The disaster in whose recovery the bug shows, if it needs one.
 fn needed_recovery(bug: InjectedBug) -> Option<RecoveryDisaster> {
     use Failpoint as F;
@@ -54,7 +71,7 @@ fn has_its_disaster(bug: InjectedBug, seed: u64) -> bool {
         Some(F::NoBarrier | F::OwnReleaseNotReported | F::CaptureNotConfirmed) => {
             disaster == D::DisturbedBarriers
         }
-        _ if let Some(needed) = bug.needed_tiering() => needed == hcube_sim::TieringDisaster::of_seed(seed),
+        _ if let Some(needed) = needed_tiering(bug) => needed == hcube_sim::TieringDisaster::of_seed(seed),
         _ => needed_recovery(bug).is_none_or(|needed| needed == RecoveryDisaster::of_seed(seed)),
     }
 }
@@ -81,7 +98,7 @@ fn fails(seed: u64, bug: Option<InjectedBug>, scenario_of: InjectedBug) -> Optio
             run_transactional(&scenario).trace
         } else if needed_recovery(scenario_of).is_some() {
             hcube_sim::run_recovery(&scenario)
-        } else if scenario_of.needed_tiering().is_some() {
+        } else if needed_tiering(scenario_of).is_some() {
             hcube_sim::run_tiered(&scenario).trace
         } else if scenario_of.needs_ill_peer() {
             hcube_sim::run_with_ill_peer(&scenario)

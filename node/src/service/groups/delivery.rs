@@ -86,9 +86,9 @@ impl LeasedMessages<'_> {
         let read = self.client.read(cache, self.partition, self.run);
         self.batches = if self.client.broker.handle.meta().archive.tiering.is_some() {
             // A lease that ran out while the store is slow would count as a failed attempt.
-            let patience = Duration::from_millis(u64::from(self.client.group.settings.lease_ms) / 2);
+            let timeout = Duration::from_millis(u64::from(self.client.group.settings.lease_ms) / 2);
             let slow = |_| from_broker(&Error::Store("too slow for the lease".into()), RequestKind::Other);
-            tokio::time::timeout(patience, read).await.map_err(slow)??
+            tokio::time::timeout(timeout, read).await.map_err(slow)??
         } else {
             read.await?
         };

@@ -13,17 +13,14 @@ use hcube_local::fleet::{Fleet, PEERS_MAX, RESIZE_INTERVAL, StepOutcome};
 
 use super::audit::{AuditResult, RecordPosition, audit};
 use super::scenario::{PARTITIONS, read_all};
-use super::{DemoReport, client_at};
+use super::{DemoReport, client_at, feed};
 
 /// The feed lasts half a minute at this pace.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn run(
-    fleet: &mut Fleet,
-    report: &mut DemoReport<'_>,
-    events: &[ParsedMessage],
-) -> anyhow::Result<()> {
+pub async fn run(fleet: &mut Fleet, report: &mut DemoReport<'_>) -> anyhow::Result<()> {
+    let events = &feed::events();
     let topic: Name = "replay".parse()?;
     let client = client_at(fleet, Vertex(0))?;
     client

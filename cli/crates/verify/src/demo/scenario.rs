@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::audit::{AuditResult, RecordPosition, audit};
 use super::subscriber::LiveSubscriber;
-use super::{DemoReport, client_at, feed, scaling};
+use super::{DemoReport, client_at, feed};
 
 /// Partitions of the topic for the feed.
 pub const PARTITIONS: u16 = 8;
@@ -61,8 +61,7 @@ pub async fn run(fleet: &mut Fleet, report: &mut DemoReport<'_>) -> anyhow::Resu
     let published = publish_feed(fleet, report, &topic, &events, &roles).await?;
     let read = read_all(&only(fleet, roles.reader)?, &quakes).await?;
     compare(fleet, report, &events, &published, &read, subscriber, &roles).await?;
-    restart(fleet, report, &quakes, &read, &roles).await?;
-    scaling::run(fleet, report, &events).await
+    restart(fleet, report, &quakes, &read, &roles).await
 }
 
 async fn start(fleet: &mut Fleet, report: &DemoReport<'_>) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use std::task::Poll;
 use hcube_core::ids::ShardId;
 
 use super::cache::ByteCache;
-use super::pieces::{self, Pieces, Rows};
+use super::pieces::{self, PieceRows, Pieces};
 use crate::catalog::read_part;
 use crate::config::Config;
 use crate::manifest::{self, IndexedExtent, ObjectPart, RowExtent, ShardManifest};
@@ -47,7 +47,7 @@ pub(super) struct Downloads {
     /// The first ones run.
     queue: RefCell<VecDeque<Download>>,
     indexes: RefCell<ByteCache<(ShardId, Wanted), Found>>,
-    rows: RefCell<ByteCache<(ShardId, RowExtent), Rows>>,
+    rows: RefCell<ByteCache<(ShardId, RowExtent), PieceRows>>,
     bytes_max: usize,
 }
 
@@ -182,7 +182,7 @@ impl Downloads {
         }
     }
 
-    pub fn cached_rows(&self, shard: ShardId, (_, piece): IndexedExtent) -> Option<Rows> {
+    pub fn cached_rows(&self, shard: ShardId, (_, piece): IndexedExtent) -> Option<PieceRows> {
         self.rows.borrow_mut().get(&(shard, piece))
     }
 

@@ -17,11 +17,11 @@ use crate::tasks::Result;
 /// A full extent has this many.
 const PIECES: u32 = 16;
 
-pub(super) type Rows = Rc<Vec<Row>>;
+pub(super) type PieceRows = Rc<Vec<Row>>;
 
 pub(super) struct Pieces {
     /// In order. With damage, the whole extent with its intact rows.
-    pub all: Vec<(RowExtent, Rows)>,
+    pub all: Vec<(RowExtent, PieceRows)>,
     pub damage: Option<ArchiveProblem>,
 }
 
@@ -36,7 +36,11 @@ pub(super) async fn download(bucket: &ArchiveBucket, shard: ShardId, entry: Inde
     Ok(Pieces { all: vec![(entry.1, Rc::new(rows))], damage })
 }
 
-fn split((key, extent): IndexedExtent, bytes: &Bytes, piece_bytes: usize) -> Option<Vec<(RowExtent, Rows)>> {
+fn split(
+    (key, extent): IndexedExtent,
+    bytes: &Bytes,
+    piece_bytes: usize,
+) -> Option<Vec<(RowExtent, PieceRows)>> {
     // The position and the offset of the first row of each piece.
     let mut starts = vec![(0, extent.first)];
     let mut reader = Reader::new(bytes.clone());

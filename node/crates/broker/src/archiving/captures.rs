@@ -16,6 +16,7 @@ use hcube_protocol::{Action, PartitionId, ReadError, ReadToken};
 
 use crate::kernel::calls::call::CallId;
 use crate::kernel::context::Context;
+use crate::kernel::tiers;
 
 /// The longest barrier. It also delays heartbeats, so it is half of an election timeout.
 const BARRIER_MS_MAX: u64 = 500;
@@ -194,7 +195,7 @@ impl Captures {
         }
         let plan = cx.replicas.copy_plan(shard, partition, offsets, cx.env.config.fetch_bytes.into());
         let token = cx.calls.new_id();
-        cx.read(shard, ReadToken::Capture(token), plan.ok_or(Error::ReplicaNotFound)?);
+        tiers::start_read(cx, shard, ReadToken::Capture(token), plan.ok_or(Error::ReplicaNotFound)?);
         self.reads.insert(token, (id, records));
         Ok(())
     }

@@ -11,6 +11,7 @@ use hcube_protocol::slot::{Chunk, ChunkLocation};
 
 use super::flush::FlushQueue;
 use crate::kernel::context::Context;
+use crate::kernel::tiers;
 
 const INTERVAL_TICKS: u64 = 10;
 /// A crowded disk evicts this share of its size more than it must.
@@ -32,7 +33,7 @@ pub(super) fn tick(cx: &mut Context<'_>, flushes: &mut FlushQueue) {
 
 /// How far to evict each partition: what is old, and then the oldest chunks until the disk has room.
 fn due_ends(cx: &Context<'_>, lacks_space: bool) -> BTreeMap<(ShardId, PartitionId), u64> {
-    let mut wanted = if lacks_space { u64::MAX } else { cx.crowding_bytes() };
+    let mut wanted = if lacks_space { u64::MAX } else { tiers::crowding_bytes(cx) };
     let is_crowded = wanted > 0;
     let margin = cx.env.disk_space.filter(|_| is_crowded).map_or(0, |space| space.total_bytes / MARGIN_SHARE);
     // The next merges free that.
@@ -47,7 +48,8 @@ fn due_ends(cx: &Context<'_>, lacks_space: bool) -> BTreeMap<(ShardId, Partition
     let mut chunks: Vec<(Chunk, ShardId, PartitionId)> = Vec::new();
     let mut old_ms = 0;
     for (shard, replica) in cx.replicas.slots().iter().filter(|(shard, _)| !cx.replicas.is_suspect(**shard)) {
-        let Some(retention_ms) = cx.evicting(&replica.slot).and_then(|tiering| tiering.local_retention_ms)
+        let Some(retention_ms) =
+            tiers::evicting(cx, &replica.slot).and_then(|tiering| tiering.local_retention_ms)
         else {
             // The archive may lack the records of this slot.
             continue;

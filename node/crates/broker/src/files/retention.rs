@@ -19,6 +19,7 @@ use hcube_protocol::{PartitionId, ReadError, ReadPlan, ReadToken};
 use crate::kernel::calls::call::{Blocked, CallId};
 use crate::kernel::context::Context;
 use crate::kernel::step::LeaderStep;
+use crate::kernel::tiers;
 
 /// A partition may exceed its size limit by this share of it, so that large partitions are not read for each new batch.
 const EXCESS_SHARE: u64 = 64;
@@ -162,7 +163,7 @@ impl LogStartSearches {
             filter: hcube_protocol::ReadFilter::default(),
             sources,
         };
-        cx.read(shard, ReadToken::Retention(token), plan);
+        tiers::start_read(cx, shard, ReadToken::Retention(token), plan);
     }
 
     pub fn search_read(

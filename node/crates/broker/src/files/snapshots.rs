@@ -19,11 +19,14 @@ use crate::kernel::context::Context;
 use crate::kernel::fetched::chunk_of;
 use crate::kernel::notice::PeerNotice;
 use crate::kernel::replicas::SlotReplica;
+use crate::kernel::tiers;
 
 /// Bytes of records that catching up may fetch per tick. Limits its share of network and disk.
 pub(crate) const STAGING_BYTES_PER_TICK: u64 = 8 << 20;
 /// Timeout of a request for records, in milliseconds.
 const FETCH_TIMEOUT_MS: u64 = 3_000;
+/// How long a peer that has just started waits to hear from the leader of the metadata, before it fetches what the archive has too.
+const METADATA_WAIT_TICKS: u64 = 30;
 /// Ticks before a retry after a failure.
 const RETRY_TICKS: u64 = 5;
 /// Ticks before a retry if the disk is full.
@@ -123,6 +126,14 @@ impl Snapshots {
             // This peer may have reported that all its records are back.
             staging.remote = RemoteRecords::default();
             staging.find_missing(&replica.slot);
+        } else if !staging.remote.has_all_tiered && !staging.remote.partitions.is_empty() {
+            if tiers::evicting(cx, &staging.state).is_some() {
+                staging.remote = remote_records(cx, &staging.state);
+                staging.find_missing(&replica.slot);
+            } else if cx.env.ticks < METADATA_WAIT_TICKS && !tiers::has_current_metadata(cx) {
+                staging.step = StagingStep::Tick(cx.env.ticks + 1);
+                return;
+            }
         }
         if staging.is_file_complete()
             && let Some(IncompleteFile { file, last: (partition, _), .. }) = staging.writing
@@ -320,7 +331,7 @@ fn remote_records(cx: &Context<'_>, state: &SlotStateMachine) -> RemoteRecords {
         .filter(|(id, state)| state.compaction().decision.below == 0 && !meta.stays_local(id.0));
     RemoteRecords {
         partitions: tiered.map(|(id, _)| id).collect(),
-        has_all_tiered: cx.evicting(state).is_some(),
+        has_all_tiered: tiers::evicting(cx, state).is_some(),
     }
 }
 

@@ -9,6 +9,7 @@ use hcube_protocol::{PartitionId, ReadError, ReadToken};
 
 use crate::kernel::calls::call::{CallId, CallState};
 use crate::kernel::context::Context;
+use crate::kernel::tiers;
 
 /// Serves records to another replica that catches up.
 pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
@@ -60,7 +61,7 @@ pub(crate) fn fetch_records(cx: &mut Context<'_>, id: CallId, shard: ShardId) {
     cx.calls[id].marks = marks;
     cx.replicas.note_records_sent(shard, cx.env.ticks);
     cx.calls.set_state(id, CallState::Disk);
-    cx.read(shard, ReadToken::Call(id), plan);
+    tiers::start_read(cx, shard, ReadToken::Call(id), plan);
 }
 
 /// The response to [`Request::FetchRecords`], which needs no offsets.

@@ -9,6 +9,7 @@ use hcube_protocol::damage::DiskPart;
 use crate::kernel::context::Context;
 use crate::kernel::replicas::SlotReplica;
 use crate::kernel::replicas::unreadable::UnreadableRun;
+use crate::kernel::tiers;
 
 /// The pause after a search without a result, and after a failed transfer.
 const PAUSE_TICKS: u64 = 10;
@@ -29,7 +30,7 @@ impl Backfill {
             .replicas
             .slots()
             .iter()
-            .filter(|(_, replica)| replica.may_store_remote && cx.crowding_bytes() == 0);
+            .filter(|(_, replica)| replica.may_store_remote && tiers::crowding_bytes(cx) == 0);
         let runs: Vec<_> =
             slots.flat_map(|(shard, replica)| due_runs(cx, replica).map(|run| (*shard, run))).collect();
         let later = runs.iter().find(|(shard, run)| Some((*shard, run.partition)) > self.last);
