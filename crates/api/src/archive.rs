@@ -107,8 +107,8 @@ impl ArchiveSchedule {
                 "window must be between the interval and 3650d, not {window_ms} ms"
             )));
         }
-        if let Some(ms) = local_retention_ms.filter(|ms| !(1000..=3650 * DAY_MS).contains(ms)) {
-            return Err(Problem::invalid(format!("local-retention must be 1s to 3650d, not {ms} ms")));
+        if local_retention_ms.is_some_and(|ms| !(1000..=3650 * DAY_MS).contains(&ms)) {
+            return Err(Problem::invalid("local-retention must be 1s to 3650d"));
         }
         Ok(())
     }

@@ -24,7 +24,9 @@ pub fn next_step(code: Code) -> &'static str {
         Code::NotFound | Code::MethodNotAllowed | Code::UnsupportedMediaType | Code::NotAcceptable => {
             "check that --endpoint is a peer, and compare the versions of the command and of the peers with `hcube doctor`"
         }
-        Code::TooManyRequests | Code::Overloaded => "retry after a moment, or send fewer requests at a time",
+        Code::TooManyRequests | Code::Overloaded => {
+            "retry after a moment; if it lasts, run `hcube doctor`, or send fewer requests at a time"
+        }
         Code::DiskFull => {
             "free space on the disks of the peers, or delete old messages with `hcube topic alter TOPIC --retention-age`"
         }

@@ -79,7 +79,7 @@ pub(crate) async fn search(
 
 fn fenced(bucket: &ArchiveBucket, number: u64, what: &str) -> ArchiveProblem {
     ArchiveCause::Fenced.with(format!(
-        "checkpoint {number} of {} {what}, so this hypercube has stopped archiving; if a restore has taken it over, use another URL, and otherwise run `hcube archive resume`",
+        "checkpoint {number} of {} {what}, so this hypercube has stopped archiving; if a restore has taken it over, use another URL; otherwise check the volume or bucket, and run `hcube archive resume`",
         bucket.url()
     ))
 }

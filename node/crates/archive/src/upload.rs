@@ -167,7 +167,9 @@ impl PeerUpload {
         let lacking = tiers::lacking(&catalog, slot);
         if lacking > 0
             && (is_uncut || last.lacks_anchor)
-            && let Some(earlier) = tiers::earlier_catalog(&self.bucket, shard, slot).await?
+            && let Some(earlier) =
+                tiers::earlier_catalog(&self.bucket, shard, slot, last.floor.map_or(0, |floor| floor.number))
+                    .await?
             && tiers::lacking(&earlier, slot) < lacking
         {
             (catalog, is_uncut) = (earlier, true);

@@ -54,12 +54,20 @@ pub(super) async fn check(config: &Config, body: &[u8]) -> Result<Response, Prob
 async fn prepare(
     config: &Config,
     request: &PutArchive,
-    current: Option<&ArchiveSettings>,
+    current: Option<&ArchiveState>,
 ) -> Result<(ObjectStores, ArchiveSettings), Problem> {
     request.schedule.check()?;
     let location = location_of(&request.store);
     let stores = ObjectStores::new(config.archive_credentials.clone());
-    stores.prepare(&location).await.map_err(failure_of)?;
+    // An empty directory must not take the place of one with the only copy.
+    let has_only_copy = current.is_some_and(|archive| archive.tiering.is_some());
+    let current = current.and_then(|archive| archive.settings.as_ref());
+    let reached =
+        if has_only_copy { stores.contact(&location).await } else { stores.prepare(&location).await };
+    reached.map_err(|problem| match current.filter(|own| has_only_copy && own.location != location) {
+        Some(_) => failure_of(problem.cause.with(format!("{}; the present archive has the only copy of old messages, so turn the local retention off first", problem.detail))),
+        None => failure_of(problem),
+    })?;
     let settings = settings_of(&stores, location, request.schedule, current).await.map_err(failure_of)?;
     Ok((stores, settings))
 }
@@ -76,8 +84,7 @@ impl AdminService<'_> {
         self.check_cluster(request.cluster_id)?;
         check_level(self.broker.handle.meta().feature_level)?;
         check_tiering_level(&request, self.broker.handle.meta().feature_level)?;
-        let (_, settings) =
-            prepare(config, &request, self.broker.handle.meta().archive.settings.as_ref()).await?;
+        let (_, settings) = prepare(config, &request, Some(&self.broker.handle.meta().archive)).await?;
         self.command(ArchiveCommand::Enable(settings.clone().into())).await?;
         let local_ms =
             request.schedule.local_retention_or(self.broker.handle.meta().archive.local_retention_ms());

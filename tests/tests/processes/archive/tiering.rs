@@ -4,7 +4,7 @@ use std::fs;
 
 use hcube_tests::{LocalCluster, Shape, eventually, seconds};
 
-use super::{all, directory, hcube, started, up};
+use super::{all, directory, hcube, started, up, wait_for_fault};
 
 /// Together they fill several segments of the log.
 const MESSAGES: usize = 800;
@@ -38,6 +38,17 @@ fn history_leaves_the_disks_survives_scaling_and_a_restore_and_returns() {
     eventually("an eviction", seconds(120), || (archive_only_bytes(&old) > 0).then_some(()));
     assert_whole(&old, &lines);
     assert!(hcube(&old, "archive disable").expect_code(1).stderr.contains("only copy"));
+
+    // As a volume that is not mounted.
+    let away = dir.path().join("away");
+    fs::rename(&path, &away).unwrap();
+    let _ = hcube(&old, &format!("archive enable {path} --interval 1s --no-wait")).expect_code(1);
+    fs::create_dir(&path).unwrap();
+    wait_for_fault(&old, "fenced");
+    assert!(hcube(&old, "archive resume").expect_code(1).stderr.contains("bring the objects back"));
+    fs::rename(&path, dir.path().join("empty")).unwrap();
+    fs::rename(&away, &path).unwrap();
+    all(&old, &["archive resume", "archive checkpoint"]);
 
     old.add_peers(2);
     assert_whole(&old, &lines);

@@ -64,12 +64,15 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
 
 /// A resume must not forget that the archive has the only copy, even if the metadata has after its own recovery.
 async fn keep_tiering(io: &TaskIo, state: &ArchiveState, head: Option<&ChainHead>) -> Result<()> {
-    match (state.tiering, head.map(|head| head.newest.local_retention_ms)) {
-        (Some(_), None) => Err(ArchiveCause::Invalid.with(
-            "the store has no checkpoint, but had the only copy of old messages; bring its objects back. To give the messages up, \
-             purge their topics and turn the local retention off",
+    // The store seems empty, or a copy of this hypercube has continued the chain for longer than the window.
+    let first = head.and_then(|head| head.numbers.first());
+    let is_gone = state.summary.number > 0 && first.is_none_or(|first| *first > state.summary.number);
+    match (state.tiering, head) {
+        (Some(_), _) if is_gone => Err(ArchiveCause::Invalid.with(
+            "the store no longer has the checkpoints of this hypercube, which had the only copy of old messages; check its volume or \
+             bucket, and bring the objects back. To give the messages up, purge their topics and turn the local retention off",
         )),
-        (None, Some(local_retention_ms)) => set_local_retention(io, local_retention_ms).await,
+        (None, Some(head)) => set_local_retention(io, head.newest.local_retention_ms).await,
         _ => Ok(()),
     }
 }
@@ -155,9 +158,18 @@ fn beginning(
     first.slots = meta.slots;
     first.interval_ms = settings.interval_ms;
     first.schedule_ms = (settings.interval_ms, settings.window_ms);
+    let own = Checkpoint::last_of(&meta.archive).ok();
+    // The store may have lost the checkpoint that raised the floor, after a sweep has acted on it.
+    let is_same_store = meta.archive.settings.as_ref().is_some_and(|own| own.location == settings.location);
+    let above_floor =
+        first.floor.zip(first.newest).map_or(0..0, |(floor, newest)| floor.number + 1..newest.number + 1);
+    let raised = own
+        .as_ref()
+        .and_then(|own| own.floor)
+        .filter(|floor| is_same_store && above_floor.contains(&floor.number));
+    first.floor = raised.or(first.floor);
     // The own manifests have the tiered records.
-    let own = Checkpoint::last_of(&meta.archive).ok().filter(|_| meta.archive.tiering.is_some());
-    first.shards = own.map(|own| own.shards).unwrap_or_default();
+    first.shards = own.filter(|_| meta.archive.tiering.is_some()).map(|own| own.shards).unwrap_or_default();
     first.uncut.clear();
     first.reset(&first.shards.keys().copied().collect(), true);
     first.local_retention_ms = meta.archive.local_retention_ms();

@@ -90,13 +90,14 @@ pub(super) fn cut(catalog: &mut ShardCatalog, slot: &SlotStateMachine) {
     });
 }
 
-/// The manifest of a slot in the checkpoint of its last `Tier`. If that is damaged, in an earlier one.
+/// The manifest of a slot in the checkpoint of its last `Tier`. If that is damaged, in an earlier one. If it has expired, in the floor.
 pub(super) async fn earlier_catalog(
     bucket: &ArchiveBucket,
     shard: ShardId,
     slot: &SlotStateMachine,
+    floor: u64,
 ) -> Result<Option<ShardCatalog>> {
-    let newest = slot.tier_source().map_or(0, |source| source.checkpoint);
+    let newest = slot.tier_source().map_or(0, |source| source.checkpoint.max(floor));
     // A damaged index is shared by all checkpoints of an hour, so the steps grow.
     let steps = (0..4).chain((2..u64::BITS).map(|power| 1 << power));
     for number in steps.map_while(|back| newest.checked_sub(back).filter(|number| *number > 0)) {

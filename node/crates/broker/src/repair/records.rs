@@ -60,6 +60,8 @@ struct Transfer {
     has_holes: bool,
     /// Whether the run is remote, but readable.
     is_backfill: bool,
+    /// Whether a batch of a backfill is aborted. The archive has none.
+    has_aborted: bool,
 }
 
 /// The responses without records, since the last one with some.
@@ -143,6 +145,7 @@ impl RecordRepairs {
             written: None,
             has_holes: false,
             is_backfill,
+            has_aborted: false,
         };
         self.proceed(cx, transfer);
     }
@@ -311,6 +314,16 @@ impl Transfer {
             self.written
                 .map_or((chunk, marks), |(before, others)| (before.followed_by(chunk), others.with(marks))),
         );
+        if let Some(list) = self.own(cx).and_then(PartitionState::aborted).filter(|_| self.is_backfill) {
+            let aborted = list.within(&(chunk.first..chunk.end));
+            self.has_aborted |= batches.iter().any(|stored| {
+                let is_aborted = |batch: Batch| {
+                    aborted
+                        .contains(batch.producer().id, stored.base_offset + u64::from(batch.records_count()))
+                };
+                Batch::parse(stored.batch.clone()).is_ok_and(is_aborted)
+            });
+        }
         self.is_prefix |= chunk.first > self.next;
         self.next = chunk.end;
         self.refusals = Refusals::default();
@@ -402,8 +415,11 @@ impl Transfer {
     fn install(&self, cx: &mut Context<'_>, file: SortedFileMeta) -> Option<()> {
         let (chunk, fetched) = self.written?;
         let own = self.own(cx)?;
-        let marks = combined(own, fetched, chunk.end, self.is_prefix).ok()?;
-        let has_holes = self.has_holes || own.is_compacted();
+        let mut marks = combined(own, fetched, chunk.end, self.is_prefix).ok()?;
+        if self.is_backfill && !self.has_aborted {
+            marks.cleared = own.cleared_with(&chunk);
+        }
+        let has_holes = self.has_holes || own.is_compacted() || marks.cleared > 0 && self.is_backfill;
         let offsets = if self.is_prefix { 0 } else { chunk.first }..chunk.end;
         let marks = if has_holes { marks.with_holes() } else { marks };
         cx.replicas.install_repaired(self.run.partition, offsets, (file, chunk), marks);

@@ -93,6 +93,17 @@ impl PartitionState {
         }
     }
 
+    /// The mark `cleared` after a chunk has returned without its aborted records. They must not count both as its holes and as aborted.
+    pub fn cleared_with(&self, returned: &Chunk) -> u64 {
+        let cleared = self.compaction().marks.cleared;
+        let aborted = self.aborted().map_or(&[][..], |list| list.all());
+        let has_aborted = |offsets: Range<u64>| {
+            aborted.iter().any(|one| one.first.max(offsets.start) < one.end.min(offsets.end))
+        };
+        let is_next = !has_aborted(cleared.max(self.log_start())..returned.first);
+        if is_next && has_aborted(cleared..returned.end) { returned.end } else { cleared }
+    }
+
     /// Counts the aborted records among these offsets as holes of the remote chunks. The archive has holes in their place.
     pub(super) fn clear_remote(&mut self, offsets: &Range<u64>) {
         let aborted = self.aborted().map(|list| list.all().to_vec()).unwrap_or_default();

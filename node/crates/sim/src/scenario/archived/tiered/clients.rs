@@ -61,9 +61,10 @@ fn partitions(truth: &RestoredCluster) -> impl Iterator<Item = (ShardId, TopicRe
 /// Checks the batches of a read from an offset on. Returns the offset after them.
 fn compare(sim: &Simulation, shard: ShardId, id: PartitionId, from: u64, batches: &[StoredBatch]) -> u64 {
     let (found, next) = tables::records(from, batches);
-    let slot = truth(sim)
-        .filter(|_| !sim.newest_meta().may_have_holes(id.0))
-        .and_then(|truth| truth.slots.get(&shard));
+    // The truth is as old as the last checkpoint, and the newest metadata as the last change of a placement.
+    let is_compacted =
+        sim.machines.iter().filter_map(|machine| machine.peer()).any(|peer| peer.meta().may_have_holes(id.0));
+    let slot = truth(sim).filter(|_| !is_compacted).and_then(|truth| truth.slots.get(&shard));
     let Some((state, all)) = slot.and_then(|slot| slot.state.partition(id).zip(slot.records.get(&id))) else {
         return next;
     };
@@ -95,8 +96,9 @@ impl ColdClients {
             tiers::check(peer, &sim.store.store.borrow());
         }
         let mut rng = sim.streams.clients.split();
-        let (Some(at), Some(history)) = (pick(&mut rng, &running), find_topic(sim.newest_meta(), HISTORY))
-        else {
+        let at = pick(&mut rng, &running);
+        let history = at.and_then(|at| find_topic(sim.machines[at].peer()?.meta(), HISTORY));
+        let Some((at, history)) = at.zip(history) else {
             return;
         };
         if publishes {

@@ -3,6 +3,7 @@
 use hcube_archive::{CHECKPOINTS, Checkpoint, RestoreOrder};
 use hcube_core::ids::ShardId;
 use hcube_core::topic::slot_of;
+use hcube_metadata::archive::ArchiveSettings;
 use hcube_metadata::settings::TopicUpdate;
 use hcube_metadata::{Change, StoredSettings};
 use hcube_protocol::Request;
@@ -50,7 +51,13 @@ pub(super) fn restore_without_download(mut old: ArchivedCluster) -> ArchivedClus
 pub(super) fn fence(mut run: ArchivedCluster) -> ArchivedCluster {
     work(&mut run, 20);
     if once_in(&mut run.sim.streams.archive, 2) {
+        // After a whole window of the copy, a resume is refused.
+        run.succeed(&ArchiveCommand::Enable(Box::new(ArchiveSettings {
+            window_ms: 3_600_000,
+            ..settings()
+        })));
         copy_all_disks(&mut run);
+        run.succeed(&ArchiveCommand::Enable(Box::new(settings())));
     } else {
         run.wait("checkpoints complete", |run| run.state().is_confirmed());
         let key = Checkpoint::key(run.state().number);
@@ -73,8 +80,8 @@ pub(super) fn fence(mut run: ArchivedCluster) -> ArchivedCluster {
 pub(super) fn damage_an_object(mut run: ArchivedCluster) -> ArchivedCluster {
     const NAME: &str = "a damaged object costs only its records";
     let topic = run.topic(HISTORY);
-    let key = needed_object(&mut run, |key| !key.starts_with(CHECKPOINTS) && !key.starts_with("shards/0/"));
     let before = [0, 1].map(|partition| read_partition(&mut run, &topic, partition));
+    let key = needed_object(&mut run, |key| !key.starts_with(CHECKPOINTS) && !key.starts_with("shards/0/"));
     let object_bytes = run.store().objects[&key].len();
     run.sim.invariants.history = None;
     run.sim.expects_loss = true;
