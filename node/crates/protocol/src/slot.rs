@@ -194,6 +194,7 @@ impl SlotStateMachine {
             SlotCommand::Compact { partition, decision } => self.change_partition(*partition, |state| {
                 let next_offset = state.next_offset();
                 state.compaction_mut().decision.advance(*decision, next_offset);
+                state.forget_cleared();
             }),
             SlotCommand::Consume { .. }
             | SlotCommand::Publish { .. }

@@ -412,8 +412,18 @@ impl PartitionState {
 
     pub(super) fn set_marks(&mut self, marks: CompactionMarks) {
         self.compaction.marks = marks;
+        // A sender without holes of its own may have read some from the archive.
+        if !self.may_have_holes() && self.chunks.iter().any(|chunk| chunk.holes > 0) {
+            self.compaction.marks = marks.with_holes();
+        }
+        self.forget_cleared();
+    }
+
+    /// A backfill clears beyond the decision. Other replicas keep those aborted records, and may still send them for a repair.
+    pub(super) fn forget_cleared(&mut self) {
+        let CompactionState { decision, marks } = self.compaction;
         if let Some(transactions) = &mut self.transactions {
-            transactions.aborted.forget_below(marks.cleared);
+            transactions.aborted.forget_below(marks.cleared.min(decision.clear_below));
         }
     }
 
