@@ -143,3 +143,23 @@ tests:
         exp_samples:
           - {labels: '{alertname="HypercubeArchiveBehind"}', value: 1}
           - {labels: '{alertname="HypercubeArchiveWaiting"}', value: 1}
+
+  - name: a disk that fills while the only archive fails says when it will be full
+    interval: 1m
+    input_series:
+      - {series: 'hcube_disk_free_bytes{namespace="shop", hypercube="tiered", pod="tiered-0", instance="a"}', values: 9000-60x40}
+      - {series: 'hcube_archive_restore_point_age_seconds{namespace="shop", hypercube="tiered", instance="a"}', values: 20x15 60+60x25}
+      - {series: 'hcube_topic_archive_only_bytes{namespace="shop", hypercube="tiered", instance="b", topic="t"}', values: 5x40}
+      - {series: 'hcube_disk_free_bytes{namespace="shop", hypercube="plain", pod="plain-0", instance="c"}', values: 9000-60x40}
+      - {series: 'hcube_archive_restore_point_age_seconds{namespace="shop", hypercube="plain", instance="c"}', values: 20x15 60+60x25}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="HypercubeDiskFilling"}', eval_time: 15m}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: HypercubeDiskFilling
+        exp_alerts:
+          - exp_labels: {namespace: shop, hypercube: tiered, pod: tiered-0, severity: critical}
+            exp_annotations:
+              summary: The disk of shop/tiered-0 will be full in 2h 0m 0s
+              description: The archive takes no messages, so none leave the disks. Then publishes fail. Run `hcube archive status`.
+              runbook_url: docs/runbooks.md#hypercubediskfilling

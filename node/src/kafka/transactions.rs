@@ -125,7 +125,10 @@ async fn join(
         let named = transactions.named(broker, id, producer, false).await?;
         match transactions.stamp(broker, &named, RequestLane::Changes, &participants) {
             Some(stamping) => {
-                stamping.send_change(broker, &named, StampedRequest::Join(participants), version).await
+                let result =
+                    stamping.send_change(broker, &named, StampedRequest::Join(participants), version).await;
+                transactions.note_join(named.producer, &result);
+                result
             }
             None => {
                 let change = TransactionChange::Join { producer: named.producer, participants };
@@ -210,10 +213,9 @@ pub(super) async fn end(
         let producer = (request.producer_id, request.producer_epoch);
         let named = transactions.named(broker, &request.transactional_id, producer, has_next_epoch).await?;
         if let Some(stamping) = transactions.stamp(broker, &named, RequestLane::Changes, commits) {
-            return stamping
-                .send_change(broker, &named, StampedRequest::Decide { commits }, version)
-                .await
-                .map(|()| None);
+            let result =
+                stamping.send_change(broker, &named, StampedRequest::Decide { commits }, version).await;
+            return transactions.end_result(named.producer, commits, result).map(|()| None);
         }
         let change = TransactionChange::Decide {
             producer: named.producer,

@@ -20,7 +20,7 @@ fn invalid_specs_are_refused_at_admission() {
         (json!({ "replicas": 2 }), "replicationFactor"),
         (json!({ "slots": 48 }), "slots"),
         (json!({ "storage": { "size": "1Mi" } }), "storage.size"),
-        (json!({ "replicas": 0 }), "replicas"),
+        (json!({ "replicas": 1025 }), "replicas"),
         (json!({ "featureLevel": 0 }), "featureLevel"),
     ];
     for (changes, expected) in refusals {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::kafka::client_bugs;
 use crate::service::access::connection::ConnectionState;
 use crate::service::broker::BrokerClient;
-use crate::service::error::valid_stamp;
+use crate::service::error::{TRANSACTION_STATE, valid_stamp};
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
@@ -35,6 +35,8 @@ struct Remembered {
     /// The number of the last producer of a user, and its transactional ID: the shared or the private one.
     resolved_id: Option<(u64, TransactionalId)>,
     has_refused_commit: bool,
+    /// The producer whose last join was refused for its stamp, until another of its joins or ends has a result.
+    refused_join: Option<ProducerEpoch>,
 }
 
 /// The stamp of a request, with which its refusal is recorded.
@@ -144,6 +146,28 @@ impl ConnectionTransactions {
     /// See [`client_bugs::may_not_repeat`].
     pub fn may_not_repeat(&self, version: i16) -> bool {
         client_bugs::may_not_repeat(&self.state, version)
+    }
+
+    pub fn note_join(&self, producer: ProducerEpoch, result: &Result<(), Problem>) {
+        let is_refused = result.as_ref().is_err_and(|problem| valid_stamp(problem).is_some());
+        self.own.lock().refused_join = is_refused.then_some(producer);
+    }
+
+    /// A client may abort instead of repeating a refused join. The coordinator then still has its last commit, and would refuse the
+    /// abort, which ends the producer. But there is nothing to abort.
+    pub fn end_result(
+        &self,
+        producer: ProducerEpoch,
+        commits: bool,
+        result: Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        if !commits && result.as_ref().is_err_and(|problem| valid_stamp(problem).is_some()) {
+            return result;
+        }
+        let is_empty_abort = self.own.lock().refused_join.take() == Some(producer) && !commits;
+        let is_invalid =
+            |problem: &Problem| problem.extra.get("reason").is_some_and(|reason| reason == TRANSACTION_STATE);
+        result.or_else(|problem| if is_empty_abort && is_invalid(&problem) { Ok(()) } else { Err(problem) })
     }
 
     /// The error code for a commit of KIP-890. One without a transaction gets a second try, because it may have overtaken all its

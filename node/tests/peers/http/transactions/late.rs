@@ -83,6 +83,25 @@ async fn an_end_leaves_the_next_transaction_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_abort_succeeds_after_a_refused_join_but_not_after_a_commit_alone() {
+    let (cube, mut producer) = begin().await;
+    let (mut joining, mut ending) = (producer.at(&cube, 1).await, producer.at(&cube, 2).await);
+    assert_eq!(
+        (producer.write("t", "committed").await, producer.end(true).await),
+        (ErrorCode::None, ErrorCode::None)
+    );
+    assert_eq!(joining.join().await, ErrorCode::ConcurrentTransactions);
+    for (client, expected) in [(&mut ending, ErrorCode::InvalidTxnState), (&mut joining, ErrorCode::None)] {
+        let mut code = client.end(false).await;
+        if code == ErrorCode::ConcurrentTransactions {
+            code = client.end(false).await;
+        }
+        assert_eq!(code, expected);
+    }
+    cube.pull_at_least(0, "/v1/topics/t/messages?from=earliest", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_like_kafkajs_gets_only_errors_that_it_repeats_after() {
     let (cube, first) = begin().await;
     let mut producer = Transactor { version: 1, ..first.at(&cube, 1).await };
