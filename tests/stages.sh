@@ -148,6 +148,7 @@ stage_model() {
     build_programs
     tests/model/run --completeness --replay tests/model/regressions.txt --seeds 0..16 --steps 25 --parallel 40 --shrink 0
     tests/model/run --tenants --replay tests/model/declarations.txt --seeds 16..24 --steps 25 --shrink 0
+    tests/model/run --replay tests/model/tiering.txt --seeds 0..0 --shrink 0
 }
 
 # All faults at once: peers are killed, paused, disconnected, wiped, added and removed while numbered records are published.

@@ -58,7 +58,7 @@ class Rendezvous:
                 while self.running:
                     self.condition.wait_for(lambda: len(self.requests) == self.running)
                     # A restore aborts all transactions, so it waits until no sequence wants anything else.
-                    for how in sorted(set(self.requests) - {"restore"} or set(self.requests)):
+                    for how in sorted(set(self.requests) - {"restore", "evict"} or set(self.requests)):
                         cluster.change(how)
                         self.requests = [other for other in self.requests if other != how]
                         self.rounds[how] += 1

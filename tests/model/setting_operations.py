@@ -14,7 +14,7 @@ TOPIC_VALUES = {
     "retention.bytes": ("1000000000000", "2000000000000"),
     "max.message.bytes": ("8000000", "9000000"),
     "min.cleanable.dirty.ratio": ("0.25", "0.75"),
-    "min.insync.replicas": ("1", "2"),
+    "min.insync.replicas": ("2", "1"),
     "compression.type": ("zstd", "producer"),
 }
 GROUP_VALUES: dict[str, tuple[object, object]] = {"attempts": (900, 1000), "lease_ms": (3_000_000, 3_600_000), "backoff_ms": ([1, 2], [1])}

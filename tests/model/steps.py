@@ -78,7 +78,7 @@ def generate(seed: int, without: Sequence[str], always: Sequence[str]) -> Iterat
         drawn |= {key: value for key, values in choices.items() for value in values if f"{key}={value}" in always} | fixed
         return Step(name, {key: value for key, value in drawn.items() if value != choices[key][0]})
 
-    names = sorted(OPERATIONS.keys() - without)
+    names = sorted(name for name in OPERATIONS.keys() - without if OPERATIONS[name].weight)
     weights = [OPERATIONS[name].weight * (1 if name in ("create", "publish") else rng.choice((0, 1, 1, 3))) for name in names]
     yield draw("create", topic="a")
     for name in rng.choices(names, weights, k=10_000):

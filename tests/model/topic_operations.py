@@ -194,13 +194,13 @@ def restore_archive(c: Context) -> None:
     expect("archive", c.http.call("describeArchive")["enabled"], True)
 
 
-@operation(0.5)
+@operation(0)
 def evict(c: Context) -> None:
-    """The messages are in the archive only. No view changes, also not with the later steps."""
+    """The messages are in the archive only. No view changes. That affects all sequences of the run, so no random one has this step."""
     restart(c, "evict")
 
 
-@operation(0.2)
+@operation(0)
 def backfill(c: Context) -> None:
     """Turns the local retention off, so that the messages return to the disks during the later steps."""
     restart(c, "backfill")

@@ -118,11 +118,9 @@ async fn write_replica<D: Disk>(
     holes.into_iter().for_each(|holes| holes.lower_ends(&mut state));
     for (id, end) in &tiered_ends {
         let partition = state.partition(*id).expect("it is restored");
-        let remote = partition
-            .chunks()
-            .filter_map(|chunk| chunk.remote_part(&(0..*end)))
-            .filter(|chunk| chunk.end > partition.log_start());
-        files.chunks.entry(*id).or_default().splice(..0, remote);
+        let downloaded = files.chunks.entry(*id).or_default();
+        let remote = partition.remote_chunks_before(*end, downloaded.iter().map(|chunk| chunk.holes).sum());
+        downloaded.splice(..0, remote);
     }
     if let Some(tiering) = genesis.archive.tiering.filter(|_| !tiered_ends.is_empty()) {
         let source = TierSource { id: tiering.id, checkpoint: genesis.archive.number };

@@ -93,6 +93,20 @@ impl PartitionState {
         }
     }
 
+    /// The retained chunks below an offset, as remote ones. The number of holes from there on makes that of a split chunk exact.
+    pub fn remote_chunks_before(&self, end: u64, later_holes: u64) -> Vec<Chunk> {
+        let holes = self.chunks_from(end).map(|chunk| chunk.holes).sum::<u64>().saturating_sub(later_holes);
+        let parts = self.chunks().filter_map(|chunk| {
+            let part = chunk.remote_part(&(0..end))?;
+            Some(if part.end < chunk.end {
+                Chunk { holes: holes.min(part.end - part.first), ..part }
+            } else {
+                part
+            })
+        });
+        parts.filter(|chunk| chunk.end > self.log_start()).collect()
+    }
+
     /// The mark `cleared` after a chunk has returned without its aborted records. They must not count both as its holes and as aborted.
     pub fn cleared_with(&self, returned: &Chunk) -> u64 {
         let cleared = self.compaction().marks.cleared;
