@@ -31,7 +31,7 @@ fn history_leaves_the_disks_survives_scaling_and_a_restore_and_returns() {
     let (dir, path) = directory();
     let mut old = started(3, &format!("--slots 4 --archive {path} --interval 1s --local-retention 1s"));
     let lines: String =
-        (0..MESSAGES).map(|number| format!("{number:0MESSAGE_BYTES$}\n")).collect::<Vec<_>>().concat();
+        (0..MESSAGES).map(|number| format!("{number:05}").repeat(MESSAGE_BYTES / 5) + "\n").collect();
     let file = dir.path().join("lines.txt");
     fs::write(&file, &lines).unwrap();
     all(&old, &["topic create t --partitions 1", &format!("publish t --file {}", file.display())]);

@@ -188,9 +188,17 @@ pub(super) fn lose_a_majority(scenario: &Scenario) -> ArchivedCluster {
     run.sim.switch_off(machines[0]);
     fill(&mut run, 20);
     run.wait_for_restore_point();
+    let all = read_partition(&mut run, &topic, 0);
+    let forgotten: Vec<_> = all
+        .into_iter()
+        .filter(|(offset, _)| !kept.contains_key(offset))
+        .map(|(_, (_, record))| record)
+        .collect();
 
     run.sim.invariants.is_suspended = true;
     run.sim.invariants.history = None;
+    // So the slot outgrows its copy before the next upload.
+    run.sim.store.faults.down_until_us = u64::MAX;
     run.sim.start(machines[0]);
     for (at, node) in machines.iter().zip(&voters).skip(1) {
         run.sim.switch_off(*at);
@@ -212,6 +220,7 @@ pub(super) fn lose_a_majority(scenario: &Scenario) -> ArchivedCluster {
             && !meta.losses.is_empty()
     });
     fill(&mut run, 300);
+    run.sim.store.faults.down_until_us = 0;
     settle(&mut run);
     run.succeed(&ArchiveCommand::Resume);
     let after = read_partition(&mut run, &topic, 0);
@@ -229,5 +238,8 @@ pub(super) fn lose_a_majority(scenario: &Scenario) -> ArchivedCluster {
         archived.len(),
         after.len()
     );
+    let newest = run.sim.newest_partition(shard, (topic.id, 0)).expect("it is open");
+    let lost = archived.values().filter(|(_, record)| forgotten.contains(record)).count();
+    check!(NAME, lost == 0, "{lost} lost records are still in the archive, of {:?}", newest.offsets());
     run
 }
