@@ -21,7 +21,20 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from archive import PARTITIONS, TOPIC, command, download, ends, fill, get, memory_of, publish, sampled, store, with_topic
+from archive import (
+    PARTITIONS,
+    TOPIC,
+    command,
+    download,
+    ends,
+    fill,
+    get,
+    memory_of,
+    publish,
+    sampled,
+    store,
+    with_topic,
+)
 from background import percentile
 from clusters import Cluster, hcube
 

@@ -147,6 +147,10 @@ fn every_deliberate_bug_is_found() {
             scope.spawn(|| {
                 while let Some(bug) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = find(*bug, known_seed(*bug, &known));
+                    // A search can take minutes.
+                    if !matches!(&result, Ok((seed, _)) if Some(*seed) == known_seed(*bug, &known)) {
+                        println!("  searched for {bug:?}: {result:?}");
+                    }
                     found.lock().expect("no search panics").push((*bug, result));
                 }
             });

@@ -158,7 +158,7 @@ impl Request {
             Self::Change(Change::SetAddresses(_)) => feature::ADDRESSES,
             Self::ChangeAccounts(change) => change.level(),
             Self::EditGroup(_) => feature::GROUP_EDITS,
-            Self::Archive(crate::archive::ArchiveCommand::LocalRetention(_)) => feature::TIERING,
+            Self::Archive(super::archiving::ArchiveCommand::LocalRetention(_)) => feature::TIERING,
             Self::Archive(_) | Self::ChangeArchive(_) | Self::ArchiveRound { .. } => feature::ARCHIVE,
             Self::Change(Change::SetBalancing { .. } | Change::MoveByLoad { .. }) => feature::BALANCING,
             Self::PutTopic { .. } => feature::ANNOTATIONS,

@@ -1,6 +1,7 @@
 //! The run with an archive: faults of the store, then of the cluster too, recovery, and then one disaster.
 
 mod cluster;
+mod cold_clients;
 mod damage;
 mod disasters;
 mod producers;

@@ -12,8 +12,8 @@ use hcube_protocol::archive::{ArchiveCommand, ArchiveOutcome};
 use hcube_protocol::request::{TopicInfo, TopicRef};
 use hcube_protocol::{Answer, Error, Request, RequestId};
 
+use super::cold_clients::ColdClients;
 use super::producers::ArchivedProducers;
-use super::tiered::ColdClients;
 use crate::admin::Administrator;
 use crate::clients::random_changes::{QUEUE, TABLE, find_topic, random_change, write_keys};
 use crate::clients::send_until_ok;

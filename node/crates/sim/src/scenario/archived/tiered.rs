@@ -10,8 +10,8 @@ use hcube_metadata::archive::ArchiveCause;
 use hcube_protocol::Request;
 use hcube_protocol::archive::ArchiveCommand;
 
-pub(super) use self::clients::ColdClients;
 use super::cluster::{ArchivedCluster, SimLoad};
+use super::cold_clients::{ColdClients, HISTORY};
 use super::{TROUBLES, chaos, heal, step, trouble};
 use crate::clients::send_until_ok;
 use crate::convergence::differences;
@@ -20,8 +20,6 @@ use crate::report::TieringReport;
 use crate::scenario::Scenario;
 use crate::scenario::single_topic::cluster;
 
-/// A topic with two partitions, from which nothing is deleted.
-const HISTORY: &str = "history";
 const SECOND_US: u64 = 1_000_000;
 
 /// Each run has one.

@@ -10,12 +10,13 @@ use hcube_protocol::Request;
 use hcube_protocol::archive::ArchiveCommand;
 use hcube_protocol::damage::RepairOrder;
 
-use super::clients::{ColdClients, read_all, read_partition};
+use super::clients::{read_all, read_partition};
 use super::{HISTORY, SECOND_US, begin_tiering, end_tiering, remote_bytes, settle};
 use crate::clients::random_changes::{publish, record};
 use crate::invariants::check;
 use crate::scenario::Scenario;
 use crate::scenario::archived::cluster::{ArchivedCluster, COMPACTION, SimLoad, settings};
+use crate::scenario::archived::cold_clients::ColdClients;
 use crate::scenario::archived::damage::needed_object;
 use crate::scenario::archived::disasters::{copy_all_disks, healthy_cluster};
 use crate::scenario::archived::takeover::{restore, takeover};

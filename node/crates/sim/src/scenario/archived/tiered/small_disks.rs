@@ -4,12 +4,13 @@ use hcube_log::disk::Disk as _;
 use hcube_protocol::request::{DiskSpace, StartPosition};
 use hcube_protocol::{Error, Event, Request};
 
-use super::clients::{pull, read, read_partition};
+use super::clients::{read, read_partition};
 use super::{HISTORY, SECOND_US, begin_tiering, settle};
 use crate::clients::random_changes::{publish, record};
 use crate::invariants::check;
 use crate::scenario::Scenario;
 use crate::scenario::archived::cluster::ArchivedCluster;
+use crate::scenario::archived::cold_clients::pull;
 use crate::scenario::archived::disasters::healthy_cluster;
 
 const PEERS: usize = 3;
