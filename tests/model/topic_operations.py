@@ -172,7 +172,7 @@ def compact(c: Context, topic: str, tombstones: str, via: str) -> None:
 def restart(c: Context, how: str) -> None:
     """Restarts all peers."""
     require(any(topic.ends for topic in c.model.topics.values()))
-    c.limit("peers", 1)
+    c.limit(how if how in {"evict", "backfill"} else "peers", 1)
     c.change_cluster(how)
     if how in {"restore", "evict"}:
         for producer in list(c.producers):
