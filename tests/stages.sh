@@ -162,7 +162,8 @@ stage_verify() {
         source tests/skip.sh
         skip_or_fail tmpfs "--full-disk needs user namespaces or root"
     fi
-    "$HCUBE_BIN" verify "${faults[@]}" --kafka --transactions --restore --tiering --duration 45s
+    "$HCUBE_BIN" verify "${faults[@]}" --kafka --transactions --restore --duration 45s
+    "$HCUBE_BIN" verify --kill --wipe --scale 3..5 --kafka --transactions --restore --tiering --duration 25s
 }
 
 # Each documented way to install hcube, and its use outside of this repository. The longest ones compile it again.

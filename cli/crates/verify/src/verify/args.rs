@@ -54,8 +54,8 @@ pub struct VerifyArgs {
     /// Keep an archive during the run; at the end, lose all peers, restore a point from under load, and compare its messages and transactions
     #[arg(long)]
     pub restore: bool,
-    /// Keep an archive with a local retention of one second, so that most messages are read from its store
-    #[arg(long)]
+    /// Keep an archive with a local retention of one second, so that most messages are read from its store; disks then do not fill
+    #[arg(long, conflicts_with = "full_disk")]
     pub tiering: bool,
     /// Messages per second, over all producers
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u32).range(10..=20_000))]
