@@ -56,6 +56,11 @@ impl Placements {
         self.newest = Some(meta.clone());
     }
 
+    /// All disks have gone back, so no peer has later metadata.
+    pub fn rewind(&mut self, meta: Meta) {
+        self.newest = Some(meta);
+    }
+
     /// The newest metadata that any peer has applied.
     pub fn newest(&self) -> &Meta {
         self.newest.as_ref().expect("set by `Invariants::new`")

@@ -77,8 +77,10 @@ pub(super) fn restore_several(run: &mut RecoveringCluster) {
     }
     let mut snapshots = Vec::new();
     run.settle();
+    let mut saved_meta = run.sim.newest_meta().clone();
     for at in machines {
         snapshots.push(snapshot(run, at));
+        saved_meta = run.sim.newest_meta().clone();
         publish_and_settle(run);
     }
     for (index, message) in run.acknowledged.iter().enumerate() {
@@ -102,6 +104,9 @@ pub(super) fn restore_several(run: &mut RecoveringCluster) {
         }
         run.crash_all();
         snapshots.iter().for_each(|old| run.sim.restore_disk(old.at, old.disk.fork()));
+        if snapshots.len() == run.sim.machines.len() {
+            run.sim.invariants.placement.rewind(saved_meta.clone());
+        }
         run.start_all(8 * SECOND_US);
         run.interrupt();
     }
