@@ -385,7 +385,6 @@ impl Workload {
                         name: name.clone(),
                         rate: rate / f64::from(2 * PARTITIONS),
                         is_idempotent,
-                        meets_full_disks: args.full_disk,
                     }));
                 }
             }

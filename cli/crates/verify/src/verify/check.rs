@@ -186,20 +186,22 @@ fn check_acknowledged(
     }
 }
 
-/// Checks a producer without idempotence and retries, which may leave records out. Those that one peer has acknowledged are
-/// stored in their order. Records on different connections have no order.
+/// Checks a producer without idempotence, which may leave records out. Those that one peer has acknowledged are stored in their
+/// order. Records on different connections have no order, and neither have repeated ones.
 fn check_plain(history: &History, producer: u32, acks: &[PlainAck], violations: &mut Violations) {
     let mut acks = acks.to_vec();
     acks.sort_by_key(|ack| ack.offset);
     let mut previous = BTreeMap::new();
-    for PlainAck { key, offset, broker } in acks {
+    for PlainAck { key, offset, broker, repeatable_below } in acks {
         let stored = history.stored.get(&key).and_then(|stored| stored.get(usize::try_from(offset).ok()?));
         let Some(id) = stored.and_then(|record| record.id).filter(|id| id.producer == producer) else {
             violations.lost += 1;
             violations.example(|| format!("{key}: offset {offset} lacks the record of producer {producer}"));
             continue;
         };
-        if let Some(before) = previous.insert(broker, id.number).filter(|before| *before >= id.number) {
+        if id.number >= repeatable_below
+            && let Some(before) = previous.insert(broker, id.number).filter(|before| *before >= id.number)
+        {
             violations.reordered += 1;
             violations.example(|| {
                 format!("{key}: record {id} at offset {offset} is stored after number {before}; both went to peer {broker}")
@@ -375,7 +377,8 @@ mod tests {
     #[test]
     fn a_producer_without_idempotence_keeps_its_order_at_each_peer() {
         let history = |numbers: &[u64], brokers: &[i32]| {
-            let acks = (0..).zip(brokers).map(|(offset, &broker)| PlainAck { key: KEY, offset, broker });
+            let ack = |(offset, &broker)| PlainAck { key: KEY, offset, broker, repeatable_below: 0 };
+            let acks = (0..).zip(brokers).map(ack);
             History {
                 acked: Vec::new(),
                 plain: BTreeMap::from([(1, acks.collect())]),
@@ -384,6 +387,11 @@ mod tests {
         };
         assert_eq!(check(&history(&[0, 5, 3, 6], &[0, 1, 0, 1])).total(), 0);
         assert_only(&history(&[0, 5, 3, 6], &[0, 0, 0, 0]), "reordered", 1);
+        for (repeatable_below, reordered) in [(3, 1), (4, 0)] {
+            let mut repeated = history(&[0, 5, 3, 6], &[0, 0, 0, 0]);
+            repeated.plain.get_mut(&1).unwrap()[2].repeatable_below = repeatable_below;
+            assert_eq!(check(&repeated).total(), reordered);
+        }
         assert_only(&history(&[0, 1], &[0, 0, 0]), "lost", 1);
         assert_only(&history(&[0, 1, 1], &[0, 0]), "duplicated", 1);
     }

@@ -63,6 +63,8 @@ pub struct PlainAck {
     pub offset: u64,
     /// The peer that received the record.
     pub broker: i32,
+    /// The records below this number were under way at an earlier refusal, so the client may have repeated them.
+    pub repeatable_below: u64,
 }
 
 /// The producers without idempotence, by their numbers.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, ensure};
 use hcube_core::topic::Name;
@@ -17,6 +18,9 @@ use super::load_state::{DELIVERY_TIMEOUT, LoadState, TICK, VALUE_BYTES};
 
 /// Lines of `kcat` that a failure shows.
 const MESSAGES_MAX: usize = 3;
+/// How librdkafka begins a debug line, and what it says there about a failed request.
+const DEBUG_LINE: &str = "%7|";
+const REFUSAL: &str = " encountered error: ";
 
 /// Publishes numbered records to one partition. Each record is a request, so several are in flight.
 pub struct KafkaProducer {
@@ -27,10 +31,9 @@ pub struct KafkaProducer {
     pub name: Name,
     /// Records per second.
     pub rate: f64,
-    /// Without idempotence, the producer repeats nothing. Its records may fail then, but must keep their order.
+    /// Without idempotence, records may fail, but must keep their order. librdkafka still repeats one that a peer has refused
+    /// as a former leader or with a full disk, even with `retries=0`. Later ones can pass it, as in Kafka.
     pub is_idempotent: bool,
-    /// librdkafka repeats a record that a full disk has refused, even with `retries=0`. Later ones would pass it, as in Kafka.
-    pub meets_full_disks: bool,
 }
 
 impl KafkaProducer {
@@ -53,8 +56,9 @@ impl KafkaProducer {
         for setting in [delivery, &timeout, "linger.ms=0", "batch.num.messages=1"] {
             options.extend(["-X", setting]);
         }
-        if self.meets_full_disks && !self.is_idempotent {
-            options.extend(["-X", "max.in.flight=1"]);
+        if !self.is_idempotent {
+            // Only its debug lines show the refusals.
+            options.extend(["-d", "msg"]);
         }
         let mut kcat = start(&self.addresses, &self.name, &options)?;
         let (input, output) = (kcat.stdin.take(), kcat.stderr.take());
@@ -63,8 +67,12 @@ impl KafkaProducer {
         if !self.is_idempotent {
             state.published().plain.insert(producer, Vec::new());
         }
-        let (sent, reports) =
-            tokio::join!(self.send(producer, state, input, stop), self.receive(producer, state, output));
+        let sent = AtomicU64::new(0);
+        let ((), reports) = tokio::join!(
+            self.send(producer, state, input, &sent, stop),
+            self.receive(producer, state, output, &sent)
+        );
+        let sent = sent.into_inner();
         kcat.wait().await?;
         let KcatReports { acknowledged, failed, messages } = reports;
         let messages = Vec::from(messages).join("; ");
@@ -77,11 +85,20 @@ impl KafkaProducer {
     }
 
     /// Records the acknowledgements until `kcat` ends.
-    async fn receive(&self, producer: u32, state: &LoadState, output: ChildStderr) -> KcatReports {
+    async fn receive(
+        &self,
+        producer: u32,
+        state: &LoadState,
+        output: ChildStderr,
+        sent: &AtomicU64,
+    ) -> KcatReports {
         let mut reports = KcatReports::default();
         let mut lines = BufReader::new(output).lines();
-        let key = self.key;
+        let (key, mut repeatable_below) = (self.key, 0);
         while let Ok(Some(line)) = lines.next_line().await {
+            if line.contains(REFUSAL) {
+                repeatable_below = sent.load(Ordering::Relaxed);
+            }
             let Some((offset, broker)) = delivered(&line) else {
                 reports.add_message(line);
                 continue;
@@ -91,38 +108,44 @@ impl KafkaProducer {
                 let id = RecordId { producer, number: reports.acknowledged };
                 state.acknowledge(AckedRecord { id, key, offset });
             } else if let Some(offset) = offset {
-                state.published().plain.entry(producer).or_default().push(PlainAck { key, offset, broker });
+                state.published().plain.entry(producer).or_default().push(PlainAck {
+                    key,
+                    offset,
+                    broker,
+                    repeatable_below,
+                });
             }
             reports.acknowledged += 1;
         }
         reports
     }
 
-    /// Writes records until it is stopped, and returns their number. `kcat` ends after the last one is delivered.
+    /// Writes records until it is stopped, and counts them. `kcat` ends after the last one is delivered.
     async fn send(
         &self,
         producer: u32,
         state: &LoadState,
         mut input: ChildStdin,
+        sent: &AtomicU64,
         stop: &mut watch::Receiver<bool>,
-    ) -> u64 {
+    ) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut due, mut number) = (0.0, 0);
+        let mut due = 0.0;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
-                _ = stop.changed() => return number,
+                _ = stop.changed() => return,
             }
             due += self.rate * TICK.as_secs_f64();
             while due >= 1.0 {
                 due -= 1.0;
+                let number = sent.fetch_add(1, Ordering::Relaxed);
                 let line = format!("{}\n", RecordId { producer, number }.to_value(VALUE_BYTES));
                 if input.write_all(line.as_bytes()).await.is_err() {
                     // `kcat` has ended, and the caller reports its last messages.
-                    return number;
+                    return;
                 }
-                number += 1;
                 state.count_sent();
             }
         }
@@ -141,7 +164,7 @@ struct KcatReports {
 impl KcatReports {
     fn add_message(&mut self, line: String) {
         self.failed += u64::from(line.starts_with("% Delivery failed"));
-        if self.messages.iter().any(|message| message.contains("FATAL")) {
+        if line.starts_with(DEBUG_LINE) || self.messages.iter().any(|message| message.contains("FATAL")) {
             return;
         }
         if line.contains("FATAL") {
