@@ -279,11 +279,13 @@ pub enum Failpoint {
     ClearingWaitsForRemote,
     /// After a loss, the archive keeps all records of a tiered slot.
     CopyNotCut,
+    /// What only the pages of an index refer to counts as unused.
+    PagesForgotten,
 }
 
 impl Failpoint {
     /// All failpoints.
-    pub const ALL: [Self; 136] = [
+    pub const ALL: [Self; 137] = [
         Self::NoDeduplicationInSnapshots,
         Self::RetiredReplicaStays,
         Self::AcknowledgedWhenProposed,
@@ -420,6 +422,7 @@ impl Failpoint {
         Self::SnapshotTiersIgnored,
         Self::ClearingWaitsForRemote,
         Self::CopyNotCut,
+        Self::PagesForgotten,
     ];
 }
 

@@ -5,12 +5,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hcube_core::failpoints::{self, Failpoint};
 use hcube_core::ids::ShardId;
+use hcube_metadata::archive::ArchiveProblem;
 
 use crate::manifest::{
     self, CopyKey, ExtentIndex, IndexedExtent, ObjectId, ObjectPart, PartitionCopy, ShardManifest,
 };
-use crate::store::{ArchiveBucket, IN_FLIGHT};
+use crate::pages::{self, PageWalk};
+use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
 use crate::writer::ObjectWriter;
 
@@ -35,7 +38,7 @@ pub(crate) struct ShardCatalog {
     indexed: Vec<IndexedExtent>,
 }
 
-/// The extent with an offset. It needs one block of the index at most.
+/// The extent or the page with an offset. It needs one block of the index at most.
 pub(crate) async fn find_extent(
     ShardManifest { index, removed, added, .. }: &ShardManifest,
     key: CopyKey,
@@ -94,7 +97,7 @@ impl ShardCatalog {
         Ok(Self { stored: Some(StoredManifest { part, state, version }), copies, index, indexed })
     }
 
-    /// The first copy of a partition without its extents, and the extent with an offset. Reads one block of the index at most.
+    /// The first copy of a partition without its extents, and the extent with an offset.
     pub async fn find(
         bucket: &ArchiveBucket,
         shard: ShardId,
@@ -106,7 +109,11 @@ impl ShardCatalog {
         let read_block = async |block| {
             read_part::<Vec<IndexedExtent>>(bucket, shard, block, manifest::decode).await.map(Rc::new)
         };
-        let found = find_extent(&manifest, key, offset, read_block).await?;
+        let mut found = find_extent(&manifest, key, offset, read_block).await?;
+        while let Some((_, page)) = found.filter(|(_, extent)| extent.is_page()) {
+            let listed = split_damage(pages::read(bucket, shard, page.part).await)?;
+            found = listed.ok().map(|listed| pages::pick(&listed, page, offset));
+        }
         Ok(manifest.copies.remove(&key).zip(found))
     }
 
@@ -125,14 +132,21 @@ impl ShardCatalog {
         self.copies.iter().flat_map(|(key, copy)| copy.extents.iter().map(|extent| (*key, *extent)))
     }
 
-    /// The objects that it refers to.
-    pub fn objects(&self) -> BTreeSet<ObjectId> {
+    /// The objects that it refers to and that pass a filter. It cannot know those below the lost pages, which it returns too.
+    pub async fn objects(
+        &self,
+        bucket: &ArchiveBucket,
+        shard: ShardId,
+        mut filter: impl FnMut(&ObjectId) -> bool,
+    ) -> Result<(BTreeSet<ObjectId>, Vec<(IndexedExtent, ArchiveProblem)>)> {
+        let skips_pages = failpoints::is_enabled(Failpoint::PagesForgotten);
+        let extents = self.extents().filter(|(_, extent)| !(skips_pages && extent.is_page()));
+        let mut walk = PageWalk::new(bucket, shard, extents.collect());
+        let mut found = walk.objects(&mut filter).await?;
         let own = self.stored.iter().flat_map(|stored| [stored.part, stored.state]);
         let blocks = self.index.blocks.iter().map(|(_, _, block)| *block);
-        own.chain(blocks)
-            .chain(self.extents().map(|(_, extent)| extent.part))
-            .map(|part| part.object)
-            .collect()
+        found.extend(own.chain(blocks).map(|part| part.object).filter(filter));
+        Ok((found, walk.lost))
     }
 
     /// Size of the state and of the first copies.
@@ -156,7 +170,7 @@ impl ShardCatalog {
         (removed, added)
     }
 
-    fn note_sizes(&mut self, writer: &ObjectWriter) {
+    pub fn note_sizes(&mut self, writer: &ObjectWriter) {
         for extent in self.copies.values_mut().flat_map(|copy| &mut copy.extents) {
             extent.object_bytes = writer.object_bytes(extent.part.object).unwrap_or(extent.object_bytes);
         }

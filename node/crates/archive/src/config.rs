@@ -11,6 +11,8 @@ pub struct Config {
     pub extent_bytes: u32,
     /// With more changes of extents in its manifest, a slot gets a new index.
     pub changes_max: usize,
+    /// With tiering, this many extents leave the memory as one page.
+    pub page_extents: usize,
     /// Running time after which a slot is repacked.
     pub repack_ms: u64,
     /// Running time after which any deleted record is a reason to write its neighbours again.
@@ -30,11 +32,19 @@ impl Default for Config {
             object_bytes: 8 << 20,
             extent_bytes: 4 << 20,
             changes_max: 1_024,
+            page_extents: 128,
             repack_ms: 3_600_000,
             erase_ms: 7 * 86_400_000,
             upload_ms_min: 10_000,
             scrub_ms: 7 * 86_400_000,
             cache_bytes: 32 << 20,
         }
+    }
+}
+
+impl Config {
+    /// Whether rows of this size are worth a request of their own.
+    pub(crate) fn is_large(&self, bytes: u64) -> bool {
+        bytes >= u64::from(self.extent_bytes / 4)
     }
 }

@@ -15,6 +15,7 @@ mod leader;
 mod manifest;
 mod notes;
 mod operation;
+mod pages;
 mod remote;
 mod rows;
 mod salvage;

@@ -1,7 +1,7 @@
 //! The format of `shards/S/N-RANDOM`: parts without a header. The reference to a part has its checksum.
 //!
-//! A part has [rows](crate::rows), the snapshot of a state, a block of an index, or a manifest. The last two are a format byte and
-//! postcard.
+//! A part has [rows](crate::rows), the snapshot of a state, a block of an index, a [page](crate::pages), or a manifest. The last three
+//! are a format byte and postcard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -80,14 +80,26 @@ impl CopyKey {
     }
 }
 
+/// What the part of an extent has. A trimmed one has further offsets outside of the extent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum ExtentContent {
+    Rows,
+    TrimmedRows,
+    /// Other extents, with the size of all their rows. From feature level 5 on.
+    Page {
+        depth: u8,
+        rows_bytes: u64,
+        is_trimmed: bool,
+    },
+}
+
 /// Consecutive rows of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RowExtent {
     pub first: u64,
     /// Exclusive.
     pub end: u64,
-    /// Whether the part has further rows outside of these offsets.
-    pub is_trimmed: bool,
+    pub content: ExtentContent,
     /// The leader's timestamp of the part's last row.
     pub last_ms: u64,
     /// No record has a later timestamp for Kafka consumers.
@@ -97,6 +109,40 @@ pub(crate) struct RowExtent {
     pub object_bytes: u32,
     /// The running time at which the object was written.
     pub written_ms: u64,
+}
+
+impl RowExtent {
+    /// How many pages lead to its rows.
+    pub fn depth(&self) -> u8 {
+        if let ExtentContent::Page { depth, .. } = self.content { depth } else { 0 }
+    }
+
+    pub fn is_page(&self) -> bool {
+        self.depth() > 0
+    }
+
+    pub fn is_trimmed(&self) -> bool {
+        matches!(self.content, ExtentContent::TrimmedRows | ExtentContent::Page { is_trimmed: true, .. })
+    }
+
+    pub fn rows_bytes(&self) -> u64 {
+        match self.content {
+            ExtentContent::Page { rows_bytes, .. } => rows_bytes,
+            ExtentContent::Rows | ExtentContent::TrimmedRows => self.part.bytes.into(),
+        }
+    }
+
+    /// Keeps only the offsets between two. Returns whether any is left.
+    pub fn trim(&mut self, start: u64, end: u64) -> bool {
+        if self.first < start || self.end > end {
+            match &mut self.content {
+                ExtentContent::Page { is_trimmed, .. } => *is_trimmed = true,
+                rows => *rows = ExtentContent::TrimmedRows,
+            }
+        }
+        (self.first, self.end) = (self.first.max(start), self.end.min(end));
+        self.first < self.end
+    }
 }
 
 pub(crate) type IndexedExtent = (CopyKey, RowExtent);
@@ -124,7 +170,7 @@ impl PartitionCopy {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.extents.iter().map(|extent| u64::from(extent.part.bytes)).sum()
+        self.extents.iter().map(RowExtent::rows_bytes).sum()
     }
 }
 

@@ -36,7 +36,7 @@ fn row_at((key, _): &IndexedExtent, bytes: &Bytes, at: usize) -> Option<(Row, us
 pub(crate) fn salvage(entry @ (_, extent): &IndexedExtent, bytes: &Bytes) -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     // The offset that a row at this position must have.
-    let mut expected = (!extent.is_trimmed).then_some((0, extent.first));
+    let mut expected = (!extent.is_trimmed()).then_some((0, extent.first));
     let mut at = 0;
     while at < bytes.len() && !failpoints::is_enabled(Failpoint::ExtentNotSalvaged) {
         let Some((mut row, next_at)) = row_at(entry, bytes, at) else {

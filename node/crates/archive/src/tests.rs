@@ -2,6 +2,7 @@
 
 mod fixture;
 mod holes;
+mod pages;
 
 use bytes::Bytes;
 use hcube_core::ids::{ClusterId, NodeId};

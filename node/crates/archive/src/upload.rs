@@ -2,6 +2,7 @@
 
 mod capture;
 pub(crate) mod copy;
+pub(crate) mod paging;
 pub(crate) mod repack;
 mod replace;
 mod slot;
@@ -200,7 +201,8 @@ impl PeerUpload {
         let mut writer = ObjectWriter::new(&self.bucket, shard, self.order.number, self.order.running_ms);
         let mut damaged = self.damaged.get(&shard).cloned().unwrap_or_default();
         if !damaged.is_empty() {
-            damaged = &damaged & &catalog.objects();
+            paging::open_changed(&mut catalog, &self.bucket, shard, &damaged).await?;
+            (damaged, _) = catalog.objects(&self.bucket, shard, |object| damaged.contains(object)).await?;
             catalog.stored.take_if(|_| !damaged.is_empty());
         }
         let (version, gap, pending_bytes) = match &state {
@@ -208,8 +210,14 @@ impl PeerUpload {
                 (xxhash_rust::xxh3::xxh3_64(&meta.encode_for_archive()), None, 0)
             }
             CapturedState::Slot(slot) => {
-                let mut upload =
-                    SlotUpload { capture, slot, catalog: &mut catalog, writer: &mut writer, damaged };
+                let mut upload = SlotUpload {
+                    capture,
+                    slot,
+                    catalog: &mut catalog,
+                    writer: &mut writer,
+                    damaged,
+                    is_tiered: self.tiered.is_some(),
+                };
                 let urgent = || self.memory.urgent.borrow_mut().get_mut(&shard)?.pop_first();
                 let gap = upload.copy_records(self.deadline_ms, urgent).await?;
                 let until_ms = self.bucket.io.now().mono_ms + maintenance_ms.get();

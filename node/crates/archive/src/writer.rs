@@ -7,7 +7,7 @@ use hcube_core::ids::ShardId;
 use hcube_core::record::greatest_timestamp_ms;
 use hcube_log::sorted::Row;
 
-use crate::manifest::{ObjectId, ObjectPart, RowExtent};
+use crate::manifest::{ExtentContent, ObjectId, ObjectPart, RowExtent};
 use crate::rows::write_row;
 use crate::salvage::HEADER_BYTES;
 use crate::store::ArchiveBucket;
@@ -87,7 +87,7 @@ impl ObjectWriter {
             extents.push(RowExtent {
                 first,
                 end: first,
-                is_trimmed: false,
+                content: ExtentContent::Rows,
                 last_ms: 0,
                 greatest_ms: Some(i64::MIN),
                 part: self.push_part(&[]),

@@ -77,6 +77,7 @@ pub(crate) const ARCHIVE_CONFIG: hcube_archive::Config = hcube_archive::Config {
     object_bytes: 6 << 10,
     extent_bytes: 3 << 10,
     changes_max: 24,
+    page_extents: 2,
     repack_ms: 5_000,
     erase_ms: 12_000,
     upload_ms_min: 0,

@@ -28,6 +28,7 @@ fn needed_tiering(bug: InjectedBug) -> Option<hcube_sim::TieringDisaster> {
         F::TierBeforeConfirmation
         | F::OpenRecordsTiered
         | F::DisabledWithRemoteRecords
+        | F::PagesForgotten
         | F::OutageIsEmptyRead => D::TotalLoss,
         F::TieredManifestDropped | F::ClearingWaitsForRemote => D::Fences,
         F::TierOfOldArchiveCounts => D::SecondArchive,

@@ -38,7 +38,7 @@ pub(super) async fn metadata(bucket: &ArchiveBucket, manifest: ObjectPart) -> Re
 pub(super) struct ArchivedSlot {
     pub state: SlotStateMachine,
     pub catalog: ShardCatalog,
-    /// Those of the chosen topics.
+    /// Those of the chosen topics. Some may be pages.
     pub extents: Vec<IndexedExtent>,
     /// The records below these ends are not among the extents.
     pub tiered_ends: BTreeMap<PartitionId, u64>,
@@ -87,7 +87,7 @@ impl ArchivedSlot {
 
     /// The total of the progress has counted this many bytes for the slot. Leaves only those of the chosen topics.
     pub fn correct_total(&self, bucket: &ArchiveBucket, counted_bytes: u64) {
-        let bytes: u64 = self.extents.iter().map(|(_, extent)| u64::from(extent.part.bytes)).sum();
+        let bytes: u64 = self.extents.iter().map(|(_, extent)| extent.rows_bytes()).sum();
         let progress = &mut bucket.io.mailbox().progress;
         progress.total_bytes = (progress.total_bytes + bytes).saturating_sub(counted_bytes);
     }

@@ -22,6 +22,7 @@ use super::records::{lacking, with_offsets};
 use crate::chain;
 use crate::checkpoint::Checkpoint;
 use crate::manifest::CopyKey;
+use crate::pages;
 use crate::rows::{ExtentRows, read_extents};
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
@@ -92,6 +93,7 @@ async fn write_replica<D: Disk>(
 ) -> Result<Base> {
     let ArchivedSlot { mut state, catalog, extents, tiered_ends } = slot;
     let shard = files.id.shard;
+    let extents = pages::open_all(bucket, shard, extents).await?;
     let mut windows = read_extents(bucket, shard, &extents, WINDOWS);
     while let Some(window) = windows.try_next().await? {
         // The next requests start before the disk blocks.
@@ -106,7 +108,7 @@ async fn write_replica<D: Disk>(
                 return Err(with_offsets(&damage, genesis, &entry, &lost));
             }
             rows.into_iter().try_for_each(|row| files.append(row, partition)).map_err(disk_failed)?;
-            bucket.io.mailbox().progress.done_bytes += u64::from(extent.part.bytes);
+            bucket.io.mailbox().progress.done_bytes += extent.rows_bytes();
         }
     }
     files.close().map_err(disk_failed)?;

@@ -11,6 +11,7 @@ use hcube_metadata::{Meta, Topic};
 use super::contents::{ArchivedSlot, WINDOWS, partition_name};
 use crate::checkpoint::MissingOffsets;
 use crate::manifest::{IndexedExtent, ObjectId};
+use crate::pages;
 use crate::rows::{ExtentRows, read_extents};
 use crate::store::ArchiveBucket;
 use crate::tasks::Result;
@@ -65,7 +66,8 @@ pub(super) async fn check_records(
     meta: &Meta,
 ) -> Result<RecordsCheck> {
     let mut check = RecordsCheck::default();
-    let mut windows = read_extents(bucket, shard, &slot.extents, WINDOWS);
+    let extents = pages::open_all(bucket, shard, slot.extents.clone()).await?;
+    let mut windows = read_extents(bucket, shard, &extents, WINDOWS);
     while let Some(window) = windows.try_next().await? {
         for ExtentRows { entry: entry @ (key, extent), mut rows, mut damage } in window {
             let counts = meta.topic_by_id(key.partition.0).is_some_and(|topic| is_counted(topic));
@@ -85,7 +87,7 @@ pub(super) async fn check_records(
                 check.damage.push((extent.part.object, with_offsets(&damage, meta, &entry, &lost)));
                 check.lost.extend(lost);
             }
-            bucket.io.mailbox().progress.done_bytes += u64::from(extent.part.bytes);
+            bucket.io.mailbox().progress.done_bytes += extent.rows_bytes();
         }
     }
     Ok(check)

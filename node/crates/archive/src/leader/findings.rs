@@ -62,7 +62,8 @@ impl StoreFindings {
             };
             match split_damage(ShardCatalog::load(bucket, shard, entry.manifest).await)? {
                 Ok(catalog) => {
-                    let needed = catalog.objects();
+                    let (needed, _) =
+                        catalog.objects(bucket, shard, |object| found.contains_key(object)).await?;
                     // The object of a manifest also stands for its index, which a sweep may have deleted.
                     found.retain(|object, damage| {
                         needed.contains(object) && damage.detail.contains(&object.key(shard))

@@ -1,4 +1,4 @@
-//! Checks that the store still has the objects of a checkpoint. It reads manifests and states, but no records.
+//! Checks that the store still has the objects of a checkpoint. It reads manifests, pages and states, but no records.
 
 use std::collections::BTreeSet;
 
@@ -37,13 +37,15 @@ pub(super) async fn check_manifest(
     if let Err(damage) = split_damage(catalog.read_state(bucket, shard, Some).await)? {
         found.insert(manifest.object, damage);
     }
-    for object in catalog.objects().difference(listed) {
+    let (unlisted, lost) = catalog.objects(bucket, shard, |object| !listed.contains(object)).await?;
+    for object in &unlisted {
         let key = object.key(shard);
         // Listings can be wrong, but one missing object confirms this one.
         if !found.is_empty() || bucket.get_known(&key, Some(0..1)).await?.is_none() {
             found.insert(*object, bucket.damaged(&key, "is missing"));
         }
     }
+    found.extend(lost.into_iter().map(|((_, page), damage)| (page.part.object, damage)));
     Ok((found, Some(catalog)))
 }
 

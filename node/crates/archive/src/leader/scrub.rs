@@ -8,8 +8,10 @@ use hcube_core::ids::ShardId;
 
 use super::findings::{StoreFindings, is_offered};
 use super::presence::{check_manifest, listed};
+use crate::catalog::{ShardCatalog, read_part};
 use crate::chain;
 use crate::checkpoint::Checkpoint;
+use crate::pages::{PageWalk, twin};
 use crate::rows::read_extents;
 use crate::store::{ArchiveBucket, split_damage};
 use crate::tasks::Result;
@@ -63,20 +65,35 @@ async fn scrub(
         }
     }
     let listed = listed(bucket, shard).await?;
+    // Of the extents in a manifest. A page stands for all below it.
     let mut read = BTreeSet::new();
     for checkpoint in checkpoints {
         // The checkpoint lacks this shard.
         let Some(entry) = checkpoint.shards.get(&shard) else { continue };
         let (found, catalog) = check_manifest(bucket, shard, entry.manifest, &listed).await?;
-        let mut extents: Vec<_> = catalog.map(|catalog| catalog.extents().collect()).unwrap_or_default();
-        extents.retain(|(_, extent)| !found.contains_key(&extent.part.object) && read.insert(extent.part));
+        let known: BTreeSet<_> = found.keys().copied().collect();
         findings.add_found(bucket, shard, checkpoint.number, found).await?;
-        let mut windows = read_extents(bucket, shard, &extents, 1);
-        while let Some(window) = windows.try_next().await? {
-            let bytes: u64 = window.iter().map(|read| u64::from(read.entry.1.part.bytes)).sum();
-            let found = window.into_iter().filter_map(|read| Some((read.entry.1.part.object, read.damage?)));
-            findings.add_found(bucket, shard, checkpoint.number, found.collect()).await?;
-            io.sleep(bytes / BYTES_PER_MS).await;
+        let top =
+            catalog.iter().flat_map(ShardCatalog::extents).filter(|(_, extent)| read.insert(extent.part));
+        let mut walk = PageWalk::new(bucket, shard, top.collect());
+        while let Some(extents) = walk.next().await? {
+            let unknown = extents.into_iter().filter(|(_, extent)| !known.contains(&extent.part.object));
+            let (pages, rows): (Vec<_>, Vec<_>) = unknown.partition(|(_, extent)| extent.is_page());
+            for part in pages.into_iter().flat_map(|(_, page)| [page.part, twin(page.part)]) {
+                if let Err(damage) = split_damage(read_part(bucket, shard, part, Some).await)? {
+                    findings
+                        .add_found(bucket, shard, checkpoint.number, [(part.object, damage)].into())
+                        .await?;
+                }
+            }
+            let mut windows = read_extents(bucket, shard, &rows, 1);
+            while let Some(window) = windows.try_next().await? {
+                let bytes: u64 = window.iter().map(|read| u64::from(read.entry.1.part.bytes)).sum();
+                let found =
+                    window.into_iter().filter_map(|read| Some((read.entry.1.part.object, read.damage?)));
+                findings.add_found(bucket, shard, checkpoint.number, found.collect()).await?;
+                io.sleep(bytes / BYTES_PER_MS).await;
+            }
         }
     }
     Ok(())

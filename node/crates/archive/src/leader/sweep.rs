@@ -16,6 +16,7 @@ use super::presence::{check_chain, listed};
 use crate::catalog::ShardCatalog;
 use crate::chain;
 use crate::checkpoint::Checkpoint;
+use crate::manifest::ObjectId;
 use crate::notes::ChainNote;
 use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
@@ -111,7 +112,15 @@ async fn sweep_shard(bucket: &ArchiveBucket, shard: ShardId, roots: &[Checkpoint
         let Ok(catalog) = split_damage(ShardCatalog::load(bucket, shard, manifest).await)? else {
             return Ok(());
         };
-        garbage = &garbage - &catalog.objects();
+        let spare = |object: &ObjectId| {
+            garbage.remove(object);
+            false
+        };
+        let (_, lost) = catalog.objects(bucket, shard, spare).await?;
+        if !lost.is_empty() {
+            // Its objects may be among them.
+            return Ok(());
+        }
     }
     delete_all(bucket, garbage.into_iter().map(|object| object.key(shard))).await
 }

@@ -1,7 +1,7 @@
 //! The downloads of remote reads, and their caches. Equal downloads are shared, and each one outlives the reads that wait for it.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -13,6 +13,7 @@ use super::pieces::{self, PieceRows, Pieces};
 use crate::catalog::read_part;
 use crate::config::Config;
 use crate::manifest::{self, IndexedExtent, ObjectPart, RowExtent, ShardManifest};
+use crate::pages;
 use crate::store::{ArchiveBucket, IN_FLIGHT};
 use crate::tasks::{LocalTask, Result, run};
 
@@ -23,6 +24,7 @@ const DECODED_FACTOR: usize = 3;
 enum Wanted {
     Manifest(ObjectPart),
     Block(ObjectPart),
+    Page(ObjectPart),
     /// A whole one, or a piece.
     Extent(IndexedExtent),
 }
@@ -39,6 +41,8 @@ enum Found {
 struct Download {
     key: (ShardId, Wanted),
     is_ahead: bool,
+    /// The owner of its topic. Indexes have none.
+    tenant: Option<String>,
     task: LocalTask<Result<Found>>,
     result: Rc<OnceCell<Result<Found>>>,
 }
@@ -53,8 +57,16 @@ pub(super) struct Downloads {
 
 impl Wanted {
     fn bytes(self) -> usize {
-        let (Self::Manifest(part) | Self::Block(part) | Self::Extent((_, RowExtent { part, .. }))) = self;
+        let (Self::Manifest(part)
+        | Self::Block(part)
+        | Self::Page(part)
+        | Self::Extent((_, RowExtent { part, .. }))) = self;
         part.bytes as usize
+    }
+
+    fn tenant(self, bucket: &ArchiveBucket) -> Option<String> {
+        let Self::Extent((key, _)) = self else { return None };
+        Some(bucket.io.meta().topic_by_id(key.partition.0)?.owner.clone())
     }
 
     async fn download(self, bucket: ArchiveBucket, shard: ShardId) -> Result<Found> {
@@ -65,9 +77,22 @@ impl Wanted {
             Self::Block(part) => {
                 Found::Block(Rc::new(read_part(&bucket, shard, part, manifest::decode).await?))
             }
+            Self::Page(part) => Found::Block(Rc::new(pages::read(&bucket, shard, part).await?)),
             Self::Extent(entry) => Found::Pieces(Rc::new(pieces::download(&bucket, shard, entry).await?)),
         })
     }
+}
+
+/// Where a tenant joins a queue in which they take turns: its n-th entry is behind the n-th of all others.
+fn place<T: Ord + Copy>(queue: impl Iterator<Item = T> + Clone, tenant: T) -> usize {
+    let own = queue.clone().filter(|other| *other == tenant).count();
+    let mut counts = BTreeMap::new();
+    let places = queue.zip(1..).filter(|(other, _)| {
+        let count = counts.entry(*other).or_insert(0);
+        *count += 1;
+        *count <= own + 1
+    });
+    places.last().map_or(0, |(_, behind)| behind)
 }
 
 impl Downloads {
@@ -130,8 +155,11 @@ impl Downloads {
         let mut queue = self.queue.borrow_mut();
         let at = queue.iter().position(|download| download.key == key).unwrap_or_else(|| {
             let task = Box::pin(key.1.download(bucket.clone(), key.0));
-            queue.push_back(Download { key, is_ahead, task, result: Rc::default() });
-            queue.len() - 1
+            let tenant = key.1.tenant(bucket);
+            let at =
+                place(queue.iter().map(|download| &download.tenant), &tenant).max(IN_FLIGHT).min(queue.len());
+            queue.insert(at, Download { key, is_ahead, tenant, task, result: Rc::default() });
+            at
         });
         queue[at].result.clone()
     }
@@ -163,10 +191,25 @@ impl Downloads {
         shard: ShardId,
         part: ObjectPart,
     ) -> Result<Rc<Vec<IndexedExtent>>> {
-        let Found::Block(block) = self.get(bucket, (shard, Wanted::Block(part))).await? else {
-            unreachable!("it was wanted")
-        };
-        Ok(block)
+        self.extents(bucket, (shard, Wanted::Block(part))).await
+    }
+
+    pub async fn page(
+        &self,
+        bucket: &ArchiveBucket,
+        shard: ShardId,
+        part: ObjectPart,
+    ) -> Result<Rc<Vec<IndexedExtent>>> {
+        self.extents(bucket, (shard, Wanted::Page(part))).await
+    }
+
+    async fn extents(
+        &self,
+        bucket: &ArchiveBucket,
+        key: (ShardId, Wanted),
+    ) -> Result<Rc<Vec<IndexedExtent>>> {
+        let Found::Block(extents) = self.get(bucket, key).await? else { unreachable!("it was wanted") };
+        Ok(extents)
     }
 
     /// The piece with an offset. The whole extent, unless its pieces are known.
@@ -214,5 +257,19 @@ impl Downloads {
             self.request(bucket, key, true);
         }
         has_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tenants_take_turns() {
+        let mut queue = String::new();
+        for tenant in "aaaabbca".chars() {
+            queue.insert(place(queue.chars(), tenant), tenant);
+        }
+        assert_eq!(queue, "abcabaaa");
     }
 }

@@ -15,9 +15,10 @@ use hcube_protocol::{BatchSource, PartitionId, ReadPlan};
 use super::Shared;
 use crate::catalog::find_extent;
 use crate::jobs::records::lacking;
-use crate::manifest::{CopyKey, IndexedExtent, ObjectPart};
+use crate::manifest::{CopyKey, IndexedExtent, ObjectPart, RowExtent};
+use crate::pages;
 use crate::rows::hole;
-use crate::store::{ArchiveBucket, IN_FLIGHT};
+use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
 
 /// A read takes at most this share of the cache, so that many of them fit into the memory.
@@ -52,9 +53,13 @@ impl Resolved {
         self.has_record && (self.bytes >= self.bytes_max || self.records >= self.plan.max_records)
     }
 
+    fn is_too_old(&self, timestamp_ms: u64) -> bool {
+        self.plan.sources.is_empty() && timestamp_ms < self.plan.timestamp_ms
+    }
+
     /// Passes offsets that are too old for a read by time. Returns false if they count.
     fn skips(&mut self, timestamp_ms: u64, end: u64) -> bool {
-        let is_skipped = self.plan.sources.is_empty() && timestamp_ms < self.plan.timestamp_ms;
+        let is_skipped = self.is_too_old(timestamp_ms);
         if is_skipped {
             (self.next, self.plan.from) = (end, end);
         }
@@ -114,7 +119,8 @@ impl RemoteRead<'_> {
     /// Adds rows up to an offset. Returns false if the plan has enough before. With a record, it waits for no further download.
     async fn add(&self, found: &mut Resolved, end: u64, newest_ms: u64) -> Result<bool, RemoteError> {
         while found.next < end {
-            let extent = match self.extent_at(found.next..end) {
+            let is_passed = |extent: &RowExtent| found.is_too_old(extent.last_ms.min(newest_ms));
+            let extent = match self.extent_at(found.next..end, is_passed) {
                 lookup if !found.has_record => lookup.await?,
                 lookup => match lookup.now_or_never() {
                     Some(Ok(extent)) => extent,
@@ -144,8 +150,26 @@ impl RemoteRead<'_> {
         Ok(true)
     }
 
-    /// The extent with the first of these offsets.
-    async fn extent_at(&self, offsets: Range<u64>) -> Result<IndexedExtent, RemoteError> {
+    /// The extent with the first of these offsets, or a page that the reader passes.
+    async fn extent_at(
+        &self,
+        offsets: Range<u64>,
+        is_passed: impl Fn(&RowExtent) -> bool,
+    ) -> Result<IndexedExtent, RemoteError> {
+        let (key, mut extent) = self.indexed_at(offsets.clone()).await?;
+        while extent.is_page() && !is_passed(&extent) {
+            let listed =
+                split_damage(self.shared.downloads.page(&self.bucket, self.shard, extent.part).await);
+            let Ok(listed) = listed.map_err(|problem| self.failed(extent.part, problem))? else {
+                self.shared.note_damage(&self.bucket, self.shard, extent.part.object, self.number);
+                return Err(self.lacking(extent.first..extent.end));
+            };
+            (_, extent) = pages::pick(&listed, extent, offsets.start);
+        }
+        Ok((key, extent))
+    }
+
+    async fn indexed_at(&self, offsets: Range<u64>) -> Result<IndexedExtent, RemoteError> {
         let (downloads, key) = (&self.shared.downloads, CopyKey::first(self.partition));
         let part = self.manifest.ok_or_else(|| self.lacking(0..offsets.end))?;
         let manifest = downloads
@@ -196,7 +220,7 @@ impl RemoteRead<'_> {
     /// It waits for no index. The next read finds the block that this one has requested.
     fn read_ahead(&self, Range { start: mut next, end }: Range<u64>) {
         for _ in 0..AHEAD_PIECES_MAX {
-            let extent = (next < end).then(|| self.extent_at(next..end).now_or_never()).flatten();
+            let extent = (next < end).then(|| self.extent_at(next..end, |_| false).now_or_never()).flatten();
             // No remote records follow, or their index is not here.
             let Some(Ok(extent)) = extent else { return };
             let piece = self.shared.downloads.piece_at(self.shard, extent, next);

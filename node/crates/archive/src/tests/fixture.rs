@@ -1,6 +1,6 @@
 //! A store in memory, with the archive of one slot. Its topic `short` has a retention, and `long` has none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -18,10 +18,11 @@ use hcube_protocol::slot::SlotStateMachine;
 use crate::catalog::ShardCatalog;
 use crate::head::ChainHead;
 use crate::leader::sweep::sweep;
-use crate::manifest::CopyKey;
+use crate::manifest::{CopyKey, ObjectId};
 use crate::rows::parse_row;
 use crate::tasks::Result;
 use crate::upload::copy::trim;
+use crate::upload::paging::{open_changed, write_pages};
 use crate::upload::repack::repack;
 use crate::writer::ObjectWriter;
 use crate::{
@@ -72,6 +73,9 @@ pub(super) struct TestArchive {
     pub config: Config,
     pub objects: BTreeMap<String, Bytes>,
     pub overwrites: bool,
+    pub is_tiered: bool,
+    /// For the next round.
+    pub damaged: BTreeSet<ObjectId>,
     pub now_ms: u64,
     /// When a round happens in the middle of a job.
     pub next_round_ms: Option<u64>,
@@ -156,6 +160,7 @@ impl TestArchive {
         self.slot.apply(0, &SlotCommand::LogStart { partition: (TopicId(1), 0), offset, messages: None });
         let slot = self.slot.clone();
         let mut catalog = std::mem::take(&mut self.catalog);
+        let (is_tiered, damaged) = (self.is_tiered, std::mem::take(&mut self.damaged));
         let job = jobs::job(self.config, &location(), time_ms, async move |bucket| {
             let last = ChainHead::find(&bucket, u64::MAX)
                 .await?
@@ -175,7 +180,11 @@ impl TestArchive {
                     state.next_offset(),
                 );
             }
+            open_changed(&mut catalog, &bucket, SLOT, &damaged).await?;
             repack(&mut catalog, &mut writer, u64::MAX).await?;
+            for (id, _) in slot.partitions().filter(|_| is_tiered) {
+                write_pages(&mut catalog, &mut writer, CopyKey::first(id), u64::MAX, u64::MAX).await?;
+            }
             let manifest = catalog.store(&mut writer, number, slot.encode_for_archive()).await?.part;
             next.shards.insert(SLOT, ShardEntry { term: 1, index: number, bytes: catalog.bytes(), manifest });
             if number == 1 {

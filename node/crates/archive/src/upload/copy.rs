@@ -21,12 +21,7 @@ pub(crate) fn trim(copy: &mut PartitionCopy, start: u64, end: u64) {
     }
     copy.start = start;
     copy.end = end;
-    copy.extents.retain_mut(|extent| {
-        extent.is_trimmed |= extent.first < start || extent.end > end;
-        extent.first = extent.first.max(start);
-        extent.end = extent.end.min(end);
-        extent.first < extent.end
-    });
+    copy.extents.retain_mut(|extent| extent.trim(start, end));
 }
 
 pub(super) fn first_damaged(copy: &PartitionCopy, damaged: &BTreeSet<ObjectId>) -> Option<RowExtent> {

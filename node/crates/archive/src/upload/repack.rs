@@ -20,18 +20,34 @@ pub(crate) async fn repack(
     writer: &mut ObjectWriter,
     until_ms: u64,
 ) -> Result<BTreeMap<ObjectId, ArchiveProblem>> {
-    let mut damaged = BTreeMap::new();
-    let bucket = writer.bucket.clone();
-    let config = bucket.io.config;
+    let config = writer.bucket.io.config;
     let (removed, added) = catalog.changes();
     let changes = removed.len() + added.len();
     let is_due =
         changes > config.changes_max || catalog.index.written_ms + config.repack_ms <= writer.running_ms;
     if !is_due && !catalog.index.is_repack_due {
-        return Ok(damaged);
+        return Ok(BTreeMap::new());
     }
     let chosen = choose(catalog, writer);
-    let mut windows = read_extents(&bucket, writer.shard, &chosen, 1);
+    let (copied, damaged) = copy_rows(catalog, writer, &chosen, until_ms).await?;
+    catalog.index.is_repack_due = copied < chosen.len();
+    catalog.index.written_ms = writer.running_ms;
+    if copied > 0 || (is_due && changes > 0) {
+        catalog.write_index(writer).await?;
+    }
+    Ok(damaged)
+}
+
+/// Writes extents again until a time. Returns how many it has read, and the damaged objects.
+pub(super) async fn copy_rows(
+    catalog: &mut ShardCatalog,
+    writer: &mut ObjectWriter,
+    chosen: &[IndexedExtent],
+    until_ms: u64,
+) -> Result<(usize, BTreeMap<ObjectId, ArchiveProblem>)> {
+    let mut damaged = BTreeMap::new();
+    let bucket = writer.bucket.clone();
+    let mut windows = read_extents(&bucket, writer.shard, chosen, 1);
     let mut copied = 0;
     let mut replaced = BTreeSet::new();
     let mut written: BTreeMap<CopyKey, Vec<RowExtent>> = BTreeMap::new();
@@ -56,12 +72,7 @@ pub(crate) async fn repack(
         extents.extend(new);
         extents.sort_unstable();
     }
-    catalog.index.is_repack_due = copied < chosen.len();
-    catalog.index.written_ms = writer.running_ms;
-    if copied > 0 || (is_due && changes > 0) {
-        catalog.write_index(writer).await?;
-    }
-    Ok(damaged)
+    Ok((copied, damaged))
 }
 
 /// The extents to copy, in order. Those of this round stay.
@@ -72,19 +83,22 @@ fn choose(catalog: &ShardCatalog, writer: &ObjectWriter) -> Vec<IndexedExtent> {
     for (_, extent) in catalog.extents() {
         let (live_bytes, has_trimmed) = usage.entry(extent.part.object).or_default();
         *live_bytes += extent.part.bytes;
-        *has_trimmed |= extent.is_trimmed;
+        *has_trimmed |= extent.is_trimmed();
     }
     let wasteful = catalog.extents().filter(|(_, extent)| {
         let (live_bytes, has_trimmed) = usage[&extent.part.object];
         let is_old = extent.written_ms + config.erase_ms <= writer.running_ms;
         !is_new(extent)
+            && !extent.is_page()
             && (live_bytes < extent.object_bytes / 2
                 || (is_old && (has_trimmed || live_bytes < extent.object_bytes)))
     });
     let mut chosen: BTreeSet<_> = wasteful.collect();
     for (key, copy) in &catalog.copies {
-        for run in copy.extents.split(|extent| is_new(extent) || extent.part.bytes >= config.extent_bytes / 4)
-        {
+        let stays = |extent: &RowExtent| {
+            is_new(extent) || extent.is_page() || config.is_large(extent.part.bytes.into())
+        };
+        for run in copy.extents.split(stays) {
             chosen.extend(joinable(run).into_iter().map(|extent| (*key, extent)));
         }
     }

@@ -10,6 +10,7 @@ use hcube_protocol::slot::SlotStateMachine;
 
 use super::capture::ShardCapture;
 use super::copy::{accept, align, first_damaged, is_entrusted, restart, review, trim_before};
+use super::paging::{open_changed, write_pages};
 use super::repack::repack;
 use crate::catalog::ShardCatalog;
 use crate::manifest::{CopyKey, ObjectId};
@@ -26,6 +27,7 @@ pub(super) struct SlotUpload<'u> {
     pub writer: &'u mut ObjectWriter,
     /// The objects to replace.
     pub damaged: BTreeSet<ObjectId>,
+    pub is_tiered: bool,
 }
 
 pub(super) fn behind() -> ArchiveProblem {
@@ -73,7 +75,15 @@ impl SlotUpload<'_> {
         while let Some(first) = unread.keys().next().copied() {
             let id = std::iter::from_fn(&urgent).find(|id| unread.contains_key(id)).unwrap_or(first);
             gap = gap.or(self.replace(id, deadline_ms).await?);
+            // A page takes only extents with objects of their own, and would have to copy others.
+            let is_alone = self.is_tiered && self.writer.bucket.io.config.is_large(self.pending_bytes_of(id));
+            if is_alone {
+                self.writer.close().await?;
+            }
             gap = gap.or(self.extend(CopyKey::first(id), deadline_ms).await?);
+            if is_alone {
+                self.writer.close().await?;
+            }
             unread.remove(&id);
             self.capture.send(CaptureOrder::Done(id));
             if self.now_ms() >= deadline_ms && !unread.is_empty() {
@@ -166,17 +176,26 @@ impl SlotUpload<'_> {
                 }
             }
         }
+        open_changed(self.catalog, &self.writer.bucket, self.writer.shard, &BTreeSet::new()).await?;
         let mut found = repack(self.catalog, self.writer, until_ms).await?;
+        // The next upload would open a page with damage again.
+        let may_page = self.is_tiered && self.damaged.is_empty() && found.is_empty();
+        for (id, state) in self.slot.partitions().filter(|_| may_page) {
+            let key = CopyKey::first(id);
+            found.extend(write_pages(self.catalog, self.writer, key, state.tiered_end(), until_ms).await?);
+        }
         found.retain(|object, _| !self.damaged.contains(object));
         Ok(found)
     }
 
     /// About the size of the captured records that the first copies lack.
     pub fn pending_bytes(&self) -> u64 {
-        let chunks = self.slot.partitions().flat_map(|(id, state)| {
-            let end = self.catalog.copies[&CopyKey::first(id)].end;
-            state.chunks_from(end).map(move |chunk| chunk.part(chunk.first.max(end), chunk.end))
-        });
-        chunks.map(|chunk| chunk.bytes).sum()
+        self.slot.partitions().map(|(id, _)| self.pending_bytes_of(id)).sum()
+    }
+
+    fn pending_bytes_of(&self, id: PartitionId) -> u64 {
+        let state = self.slot.partition(id).expect("the copies are aligned");
+        let end = self.catalog.copies[&CopyKey::first(id)].end;
+        state.chunks_from(end).map(|chunk| chunk.part(chunk.first.max(end), chunk.end).bytes).sum()
     }
 }

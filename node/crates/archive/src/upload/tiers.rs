@@ -1,4 +1,4 @@
-//! What tiering adds to an upload: it never drops records that the slot may no longer have, and tells the slot what is confirmed.
+//! What tiering adds to an upload: it never drops records that the slot may no longer have, and proposes the confirmed ends.
 
 use std::collections::BTreeMap;
 
