@@ -1,5 +1,7 @@
 """Transactions of librdkafka neither lose messages nor hang when a paused peer or the network keeps their requests."""
 
+import os
+import signal
 import socket
 import threading
 import time
@@ -181,6 +183,40 @@ class Offsets(unittest.TestCase):
         second.join(TIMEOUT_SECONDS)
         self.assertFalse(second.is_alive(), "the producer hangs")
         self.assertEqual(group.committed([TopicPartition("t", 0)], TIMEOUT_SECONDS)[0].offset, 2)
+
+    def test_producers_go_on_if_a_peer_dies_while_they_wait_to_repeat_their_offsets(self) -> None:
+        cube = self.enterContext(hcube(3))
+        cube.create("t", 1)
+        faults = Faults(cube, seed=0)
+        eventually("all replicas are there", faults.is_healthy)
+        settings = {"bootstrap.servers": cube.servers, "log_level": 0}
+        victim = faults.peers()[1]["pid"]
+        # One in nine has both coordinators at that peer.
+        producers = 27
+        aborted = threading.Barrier(producers + 1, timeout=TIMEOUT_SECONDS)
+
+        def work(name: str) -> None:
+            with closing(Consumer({**settings, "group.id": name})) as group:
+                metadata = group.consumer_group_metadata()
+            producer = Producer({**settings, "transactional.id": name})
+            producer.init_transactions(TIMEOUT_SECONDS)
+            producer.begin_transaction()
+            producer.send_offsets_to_transaction([TopicPartition("t", 0, 1)], metadata, TIMEOUT_SECONDS)
+            producer.abort_transaction(TIMEOUT_SECONDS)
+            aborted.wait()
+            producer.begin_transaction()
+            # After an abort, this gets a temporary error, and is repeated half a second later.
+            producer.send_offsets_to_transaction([TopicPartition("t", 0, 2)], metadata, TIMEOUT_SECONDS)
+            producer.commit_transaction(TIMEOUT_SECONDS)
+            committed.append(name)
+
+        committed: list[str] = []
+        for number in range(producers):
+            threading.Thread(target=work, args=[f"p{number}"], daemon=True).start()
+        aborted.wait()
+        time.sleep(0.05)
+        os.kill(victim, signal.SIGKILL)
+        eventually("all producers commit", lambda: len(committed) == producers)
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ use crate::service::access::connection::ConnectionState;
 
 /// A producer that does not hang usually ends its transaction within this time after adding offsets.
 const HANG_TIMEOUT: Duration = Duration::from_secs(3);
+const LOOKUP_DELAY: Duration = Duration::from_secs(1);
 
 /// Confluent's bindings replace the name of the library with their own.
 fn is_librdkafka(connection: &ConnectionState) -> bool {
@@ -47,6 +48,14 @@ pub(super) fn may_not_repeat(connection: &ConnectionState, version: i16) -> bool
 pub(super) fn may_hang_after(request: &[u8], connection: &ConnectionState, before: bool) -> bool {
     let is = |key: ApiKey| request.starts_with(&(key as i16).to_be_bytes());
     if is(ApiKey::AddOffsetsToTxn) { is_librdkafka(connection) } else { before && !is(ApiKey::EndTxn) }
+}
+
+/// How long the client waits for the coordinator of a transaction that has offsets. librdkafka, in all versions up to 2.16.
+///
+/// If one peer had both coordinators, the connection that would end that hang is gone. The producer repeats its offsets after 500 ms,
+/// so its connection to the new coordinator must open later than that.
+pub(super) fn lookup_delay(connection: &ConnectionState) -> Duration {
+    if is_librdkafka(connection) { LOOKUP_DELAY } else { Duration::ZERO }
 }
 
 /// Ends when a silent client is likely to hang. One that is only slow connects again, and keeps its transaction.
@@ -100,6 +109,7 @@ mod tests {
                 may_hang
             });
             assert_eq!(found, expected, "{software}");
+            assert_eq!(lookup_delay(&connection).is_zero(), !expected[1], "{software}");
         }
     }
 }

@@ -305,8 +305,11 @@ async fn transaction_coordinator(
     if let Some(address) = &context.shared_address {
         return Ok(Broker::shared(address));
     }
-    let (_, vertex) =
+    let (state, vertex) =
         context.broker.describe_transactional_id(id).await.map_err(|problem| unavailable(&problem.detail))?;
+    if let Some(state) = &state {
+        context.transactions.delay_lookup(&context.broker.handle.meta(), state).await;
+    }
     let found = vertex.and_then(|vertex| {
         context
             .broker

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use hcube_api::Problem;
 use hcube_core::feature;
+use hcube_core::topic::kafka_groups_topic;
+use hcube_metadata::Meta;
 use hcube_metadata::access::AccessAction;
+use hcube_protocol::slot::TransactionalIdState;
 use hcube_protocol::stamps::{ConnectionStamps, KnownStamps, RequestLane, StampKey};
 use hcube_protocol::transaction::{
     ProducerEpoch, StampedRequest, TransactionAnswer, TransactionChange, TransactionRef, TransactionalId,
@@ -141,6 +144,15 @@ impl ConnectionTransactions {
     /// For [`TransactionRef::connection`]. Other clients get an error for an old stamp, which never costs them a transaction.
     pub fn tentative_connection(&self) -> Option<u64> {
         client_bugs::may_hang_in_abort(&self.state).then_some(self.number)
+    }
+
+    /// Waits before the client learns the coordinator of an ID with this state. See [`client_bugs::lookup_delay`].
+    pub async fn delay_lookup(&self, meta: &Meta, state: &TransactionalIdState) {
+        let groups = meta.topic(&kafka_groups_topic()).map(|topic| topic.id);
+        let open = state.transaction.as_ref().filter(|transaction| transaction.commits.is_none());
+        if open.is_some_and(|open| open.participants.iter().any(|one| Some(one.partition.0) == groups)) {
+            tokio::time::sleep(client_bugs::lookup_delay(&self.state)).await;
+        }
     }
 
     /// See [`client_bugs::may_not_repeat`].
