@@ -51,14 +51,14 @@ def get(port: int, path: str) -> str:
 
 
 @contextmanager
-def store(parent: str | None = None) -> Iterator[list[str]]:
-    """Runs an empty S3 server. Yields the options of `hcube local up` for it."""
+def store(parent: str | None = None, port: int = S3_PORT) -> Iterator[list[str]]:
+    """Runs an empty S3 server. Yields the options of `hcube local up` for it, or for a proxy at this port."""
     # A real store takes no CPU time from the peers.
     program = ["nice", "-n", "19", "tests/seaweedfs"]
     with tempfile.TemporaryDirectory(dir=parent) as directory, running("seaweedfs", [*program, directory, str(S3_PORT)]) as server:
         try:
             eventually("SeaweedFS starts", Path(directory, "ready").exists)
-            yield ["--archive=s3://archive/bench", f"--store-endpoint=http://127.0.0.1:{S3_PORT}", f"--credentials={directory}/credentials"]
+            yield ["--archive=s3://archive/bench", f"--store-endpoint=http://127.0.0.1:{port}", f"--credentials={directory}/credentials"]
         finally:
             server.kill()
 
@@ -195,11 +195,11 @@ def loss(options: argparse.Namespace) -> None:
     print(f"a total loss has cost the last {acks[-1].time - first:.1f} s, and could have cost {max(ages):.1f} s; goal 60")
 
 
-def download(replicas: int) -> float:
+def download(replicas: int, port: int = S3_PORT) -> float:
     """Saves all objects once for each replica, durably, with four connections each. Returns the seconds."""
     with tempfile.TemporaryDirectory() as directory:
         keys = enumerate(list(objects()) * replicas)
-        transfers = "".join(f"url = http://127.0.0.1:{S3_PORT}/archive/{key}\noutput = {directory}/{number}\n" for number, key in keys)
+        transfers = "".join(f"url = http://127.0.0.1:{port}/archive/{key}\noutput = {directory}/{number}\n" for number, key in keys)
         os.sync()
         start = time.monotonic()
         run(["curl", "-sSf", "--fail-early", "--noproxy", "*", "-Z", "--parallel-immediate", "--parallel-max", str(4 * replicas), "-K-"], transfers)

@@ -4,7 +4,8 @@
 
   scaling    3 to 5 and 5 to 3 peers under a light load, with a history and without one, in turns
   restore    a takeover until all partitions have leaders, with the history and with a tenth of it
-  cold       one consumer of the archive beside a plain download, and a publisher beside 20 and 100 such consumers
+  cold       one consumer of the archive beside a plain download, and a publisher beside 20 and 100 such consumers. Each
+             request to the store takes 50 ms more
 
 It needs five times --gib in TMPDIR.
 """
@@ -23,6 +24,7 @@ from contextlib import ExitStack, contextmanager
 
 from archive import (
     PARTITIONS,
+    S3_PORT,
     TOPIC,
     command,
     download,
@@ -37,9 +39,11 @@ from archive import (
 )
 from background import percentile
 from clusters import Cluster, hcube
+from distant import distant
 
 TIERING = ["--interval=5s", "--local-retention=5s"]
 LIGHT_RATE = 200
+REQUEST_SECONDS = 0.05
 
 
 @contextmanager
@@ -114,12 +118,12 @@ def consumer(cluster: Cluster, *options: str) -> subprocess.Popen[bytes]:
 
 
 def cold(options: argparse.Namespace) -> None:
-    with store() as archive, with_history(archive, options.gib) as cluster:
+    with distant(S3_PORT, REQUEST_SECONDS) as port, store(port=port) as archive, with_history(archive, options.gib) as cluster:
         size = json.loads(get(cluster.ports[0], f"/v1/topics/{TOPIC}/size"))
         print(f"  {100 * sum(size['archive_only_bytes']) / sum(size['partition_bytes']):.0f} % are in the archive only")
-        plain, start = download(1), time.monotonic()
-        # By default, librdkafka pauses for a second when its queue is full.
-        if consumer(cluster, "-X", "fetch.queue.backoff.ms=1").wait():
+        plain, start = download(1, port), time.monotonic()
+        # librdkafka pauses for a second when its queue is full.
+        if consumer(cluster, "-X", "queued.min.messages=1000000", "-X", "queued.max.messages.kbytes=1000000").wait():
             raise RuntimeError("the consumer has failed")
         print(f"rate of one consumer over that of a download to the disk: {plain / (time.monotonic() - start):.2f}; goal 0.7")
         end = min(ends(cluster))
