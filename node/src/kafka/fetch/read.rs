@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hcube_protocol::{LocalRecords, ProbeMode, ReadBounds, WatchRequest, WatchedPartition, WatchedTopic};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::polls::{PollState, RemotePolls};
@@ -14,14 +13,12 @@ use crate::service::broker::topic_ref;
 use crate::service::reads::reader::TopicReader;
 use crate::service::reads::reader::kafka_chunk::KafkaChunk;
 use crate::service::reads::reader::partitions::read_concurrency;
+use crate::service::reads::reader::slow_reads::SlowReads;
 
 /// How often the partitions are read at most while they have records, but fewer than `fetch.min.bytes`.
 const READS_MAX: u32 = 10;
 /// Changes that do not end a watch are noticed after this time.
 const WATCH_MAX: Duration = Duration::from_secs(1);
-
-/// With tiering, how long the records of one partition wait for those of another.
-const SLOW_READ_WAIT: Duration = Duration::from_millis(100);
 
 /// The records of a partition, or Kafka's error code.
 pub(super) type PartitionRead = Result<KafkaChunk, i16>;
@@ -172,7 +169,6 @@ impl FetchReader<'_> {
         results
     }
 
-    /// When the response has records, it does not wait long for those that come from the archive. The next fetch finds them in its cache.
     async fn read_together(
         &self,
         places: &[usize],
@@ -180,23 +176,17 @@ impl FetchReader<'_> {
         share: usize,
         has_records: bool,
     ) -> Vec<PartitionRead> {
-        let read = |at: &usize| self.read_one(&self.positions[*at], steps[*at], share);
-        if self.context.broker.handle.meta().archive.tiering.is_none() {
-            return join_all(places.iter().map(read)).await;
-        }
-        let has_records = watch::Sender::new(has_records);
+        let slow = SlowReads::new(self.context.broker.handle.meta().archive.tiering.is_some(), has_records);
         let reads = places.iter().map(async |at| {
-            let given_up = async {
+            let nothing = async {
                 let Ok(LocalRecords::Available { bounds, .. }) = steps[*at].found else {
                     return std::future::pending().await;
                 };
-                _ = has_records.subscribe().wait_for(|has_records| *has_records).await;
-                sleep(SLOW_READ_WAIT).await;
                 Ok(KafkaChunk::empty(bounds))
             };
-            let result = tokio::select! { biased; result = read(at) => result, result = given_up => result };
+            let result = slow.read_or(self.read_one(&self.positions[*at], steps[*at], share), nothing).await;
             if result.as_ref().is_ok_and(|chunk| !chunk.batches.is_empty()) {
-                has_records.send_replace(true);
+                slow.found_records();
             }
             result
         });

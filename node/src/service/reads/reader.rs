@@ -2,6 +2,7 @@
 
 pub(crate) mod kafka_chunk;
 pub(crate) mod partitions;
+pub(crate) mod slow_reads;
 pub(crate) mod time_search;
 
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::stream::{self, FuturesUnordered};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hcube_api::Problem;
 use hcube_api::messages::{Start, unknown_partition};
 use hcube_core::limits::MESSAGE_BYTES_DEFAULT;
@@ -14,6 +14,7 @@ use hcube_metadata::{Topic, TypedSettings};
 use hcube_protocol::request::StartPosition;
 use hcube_protocol::transaction::Isolation;
 
+use super::slow_reads::SlowReads;
 use super::{ReadLimits, TopicChunk, TopicReader};
 use crate::service::broker::BrokerClient;
 
@@ -114,6 +115,7 @@ async fn read_available(
     let read_bytes = Arc::new(AtomicUsize::new(0));
     let max_bytes = limits.bytes as usize;
     let share = (limits.bytes / u32::from(count.max(1))).max(SHARE_BYTES_MIN).min(limits.bytes);
+    let slow = &SlowReads::new(count > 1 && reader.broker.handle.meta().archive.tiering.is_some(), false);
     let reads = order.map(|partition| {
         let (reader, read_bytes) = (reader.clone(), Arc::clone(&read_bytes));
         let from = start_position(start, partition);
@@ -121,8 +123,13 @@ async fn read_available(
         async move {
             let is_full = read_bytes.load(Ordering::Relaxed) >= max_bytes;
             // Even without records, the read resolves the start offset that the cursor needs.
-            let limits = if is_full { ReadLimits { records: 0, ..limits } } else { limits };
-            let chunk = reader.read(partition, from, limits).await?;
+            let nothing = ReadLimits { records: 0, ..limits };
+            let read = reader.read(partition, from, if is_full { nothing } else { limits });
+            let chunk =
+                slow.read_or(read, async { Box::pin(reader.read(partition, from, nothing)).await }).await?;
+            if !chunk.batches.is_empty() {
+                slow.found_records();
+            }
             read_bytes.fetch_add(chunk.bytes(), Ordering::Relaxed);
             Ok::<_, Problem>(chunk)
         }
@@ -138,7 +145,8 @@ async fn read_available(
             continue;
         };
         let limits = ReadLimits { bytes: left, wait_ms: 0, ..limits };
-        let more = reader.read(chunk.partition, StartPosition::Offset(next), limits).await?;
+        let more = reader.read(chunk.partition, StartPosition::Offset(next), limits).map(Some);
+        let Some(more) = slow.read_or(more, async { None }).await.transpose()? else { break };
         left = left.saturating_sub(u32::try_from(more.bytes()).unwrap_or(u32::MAX));
         chunk.batches.extend(more.batches);
     }
