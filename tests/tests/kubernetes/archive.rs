@@ -144,7 +144,7 @@ fn the_only_copy_cannot_be_removed_and_survives_a_stop() {
 }
 
 /// The committed messages, sorted.
-fn values(demo: &Hypercube<'_>, topic: &str) -> Vec<String> {
+pub fn values(demo: &Hypercube<'_>, topic: &str) -> Vec<String> {
     let mut values: Vec<String> = demo.hcube(&["pull", topic]).ok().lines().map(str::to_owned).collect();
     values.sort();
     values
@@ -187,10 +187,11 @@ fn start_store(namespace: &Namespace) -> String {
     format!("http://s3.{}.svc:8333", namespace.name)
 }
 
-fn start_copier(demo: &Hypercube<'_>, image: &str) {
+/// Runs a pod that copies the topic `input` to `output` exactly once.
+pub fn start_copier(demo: &Hypercube<'_>, image: &str) {
     let settings = program::run(program::command(&[
         "--namespace",
-        NAMESPACE,
+        &demo.namespace.name,
         "k8s",
         "volume",
         "demo",
@@ -198,7 +199,7 @@ fn start_copier(demo: &Hypercube<'_>, image: &str) {
         "librdkafka",
     ]))
     .ok();
-    let servers = format!("demo.{NAMESPACE}.svc:8000");
+    let servers = format!("demo.{}.svc:8000", demo.namespace.name);
     let mut arguments = vec![servers.as_str(), "input", "output", "copier"];
     arguments.extend(settings.lines().filter(|line| !line.starts_with('#') && line.contains('=')));
     let mut pod = demo.client_pod("copier", &[&arguments]);

@@ -5,6 +5,7 @@
 mod apply;
 mod archive;
 mod authentication;
+mod autoscaler;
 mod bench;
 mod deletion;
 mod helm;
