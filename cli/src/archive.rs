@@ -97,7 +97,7 @@ fn show(archive: &ArchiveOverview, output: &Output) -> anyhow::Result<()> {
         );
     }
     let local_retention = match archive.schedule.local_retention_ms {
-        Some(ms) => Some(format!("{}; older messages are in the archive only", age_text(ms))),
+        Some(ms) => Some(format!("{}; older messages may be in the archive only", age_text(ms))),
         None => {
             archive.has_only_copy.then(|| "off; old messages are still returning to the disks".to_owned())
         }

@@ -199,7 +199,8 @@ export function summary(cluster, problems, gaps = []) {
   const moving = rebalance.moving + rebalance.waiting;
   const ofGroups = problems.length > 0 ? `Consumer groups have ${counted(problems.length, "problem")}. ` : "";
   if (moving > 0) {
-    return { level: "busy", title: `Replicas of ${counted(moving, "slot")} are moving`, detail: `Clients notice nothing. ${ofGroups}${size}` };
+    const left = rebalance.remaining_seconds ? `About ${counted(rebalance.remaining_seconds, "second")} left. ` : "";
+    return { level: "busy", title: `Replicas of ${counted(moving, "slot")} are moving`, detail: `${left}Clients notice nothing. ${ofGroups}${size}` };
   }
   const lacking = rebalance.under_replicated;
   if (lacking > 0) {

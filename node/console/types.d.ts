@@ -80,6 +80,7 @@ export interface Cluster {
   rebalance: {
     paused: boolean;
     moving: number;
+    remaining_seconds?: number;
     waiting: number;
     under_replicated: number;
     without_majority: number;

@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(ready(State(health.clone())).await.0, StatusCode::SERVICE_UNAVAILABLE);
         health.set_ready();
         assert_eq!(ready(State(health.clone())).await.0, StatusCode::OK);
-        health.metrics.set_hypercube("shop", "demo", true, false, 3);
+        health.metrics.set_hypercube("shop", "demo", Some(true), false, 3);
         let sample = "hcube_operator_hypercube_members{namespace=\"shop\",name=\"demo\"} 3";
         assert!(health.metrics.encode().contains(sample));
         health.metrics.remove_hypercube("shop", "demo");

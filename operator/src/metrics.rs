@@ -66,7 +66,7 @@ impl Default for OperatorMetrics {
         registry.register("leading", "1 if this replica is the leader", metrics.leading.clone());
         registry.register(
             "hypercube_ready",
-            "1 if the condition Ready of the Hypercube is True",
+            "1 if the condition Ready of the Hypercube is True; missing with 0 replicas",
             metrics.ready.clone(),
         );
         registry.register("hypercube_members", "Members of the Hypercube", metrics.members.clone());
@@ -105,9 +105,20 @@ impl OperatorMetrics {
         }
     }
 
-    pub fn set_hypercube(&self, namespace: &str, name: &str, ready: bool, stalled: bool, members: i32) {
+    /// `ready` is `None` for a stopped Hypercube, which needs no alert.
+    pub fn set_hypercube(
+        &self,
+        namespace: &str,
+        name: &str,
+        ready: Option<bool>,
+        stalled: bool,
+        members: i32,
+    ) {
         let labels = HypercubeLabels { namespace: namespace.to_owned(), name: name.to_owned() };
-        self.ready.get_or_create(&labels).set(i64::from(ready));
+        match ready {
+            Some(ready) => _ = self.ready.get_or_create(&labels).set(i64::from(ready)),
+            None => _ = self.ready.remove(&labels),
+        }
         self.stalled.get_or_create(&labels).set(i64::from(stalled));
         self.members.get_or_create(&labels).set(members.into());
     }

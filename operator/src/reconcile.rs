@@ -162,6 +162,7 @@ async fn report(
     }
     let is_true = |condition| conditions::status(&next.conditions, condition) == Some(true);
     let (ready, stalled) = (is_true(conditions::READY), is_true(conditions::STALLED));
+    let ready = (hypercube.spec.replicas > 0).then_some(ready);
     context.metrics.set_hypercube(&names.namespace, &names.name, ready, stalled, next.replicas);
     Ok(Action::requeue(interval(plan, &next)))
 }

@@ -36,6 +36,9 @@ pub fn describe_rebalance(rebalance: &Rebalance) -> String {
         (0, 0) => "every slot is in place".to_owned(),
         _ => format!("{} moving, {waiting} waiting", counted(moving.into(), "slot")),
     };
+    if let Some(seconds) = rebalance.remaining_seconds {
+        text.push_str(&format!(", about {seconds} s left"));
+    }
     if under_replicated > 0 {
         text.push_str(&format!(", {under_replicated} under-replicated"));
     }
@@ -221,7 +224,7 @@ mod tests {
             under_replicated: 1,
             without_majority: 1,
             paused: true,
-            epoch: 4,
+            ..Rebalance::default()
         };
         moving.slots[1].majority_lost = true;
         moving.losses = vec![DataLoss { slot: Some(Slot(1)), epoch: 3, survivor: None }];

@@ -3,7 +3,7 @@
 //! A plan for a large hypercube is expensive to compute, and every client may request one.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hcube_api::cluster::{PlanQuery, Rebalance};
 use hcube_api::{Code, Problem};
@@ -25,17 +25,41 @@ pub(crate) struct CachedPlan {
     /// The planned placement of all slots, or why there is none.
     pub target: Result<TargetPlacement, PlanError>,
     progress: RebalanceProgress,
+    pace: MovePace,
+}
+
+/// How fast the slots have moved since their number last rose.
+#[derive(Debug, Clone, Copy)]
+struct MovePace {
+    /// The slots that are not in place at two times.
+    first: (Instant, u64),
+    last: (Instant, u64),
+}
+
+impl MovePace {
+    fn after(before: Option<Self>, last @ (_, pending): (Instant, u64)) -> Self {
+        Self {
+            first: before.filter(|before| pending <= before.last.1).map_or(last, |before| before.first),
+            last,
+        }
+    }
+
+    fn remaining_seconds(self) -> Option<u64> {
+        let Self { first: (began, total), last: (now, pending) } = self;
+        ((now - began).as_secs() * pending).checked_div(total - pending).filter(|seconds| *seconds > 0)
+    }
 }
 
 impl CachedPlan {
-    fn compute(meta: &Meta) -> Self {
+    fn compute(meta: &Meta, pace: Option<MovePace>) -> Self {
         let target = rebalancer::target(meta);
         let progress = match &target {
             Ok(target) => rebalancer::progress(meta, target),
             // Without a plan, no slot waits for a move.
             Err(_) => rebalancer::progress(meta, &current_placement(meta)),
         };
-        Self { epoch: meta.epoch, paused: meta.paused, target, progress }
+        let pace = MovePace::after(pace, (Instant::now(), (progress.moving + progress.waiting) as u64));
+        Self { epoch: meta.epoch, paused: meta.paused, target, progress, pace }
     }
 
     /// How many slots differ from the plan.
@@ -48,6 +72,7 @@ impl CachedPlan {
             waiting: figure(self.progress.waiting),
             under_replicated: figure(self.progress.under_replicated),
             without_majority: figure(self.progress.without_majority),
+            remaining_seconds: self.pace.remaining_seconds().filter(|_| !self.paused),
         }
     }
 }
@@ -85,7 +110,8 @@ impl PlanCache {
             return Ok(Arc::clone(plan));
         }
         let meta = Arc::clone(meta);
-        let plan = Arc::new(compute(move || CachedPlan::compute(&meta)).await?);
+        let pace = latest.as_ref().filter(|plan| !plan.paused).map(|plan| plan.pace);
+        let plan = Arc::new(compute(move || CachedPlan::compute(&meta, pace)).await?);
         *latest = Some(Arc::clone(&plan));
         Ok(plan)
     }
@@ -125,4 +151,20 @@ async fn compute<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) ->
         tracing::error!(%error, "computing a placement plan failed");
         Problem::new(Code::Internal, "computing the placement plan failed")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remaining_time_follows_from_the_slots_since_their_number_rose() {
+        let (start, mut pace) = (Instant::now(), None);
+        let estimates =
+            [(0, 0), (900, 40), (920, 30), (930, 50), (940, 40), (990, 0)].map(|(seconds, pending)| {
+                let next = MovePace::after(pace, (start + Duration::from_secs(seconds), pending));
+                pace.insert(next).remaining_seconds()
+            });
+        assert_eq!(estimates, [None, None, Some(60), None, Some(40), None]);
+    }
 }
