@@ -10,9 +10,9 @@ use hcube_protocol::slot::progress::{GroupProgress, Returned};
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     /// By number and first offset of the lease, since leases of one log entry have the same number.
-    leases: BTreeMap<(u64, u64), LeaseTimer>,
-    /// When failed runs may be handed out again, by first offset. Runs without an entry are due.
-    delays: BTreeMap<u64, u64>,
+    leases: BTreeMap<(u64, u64), RunTimer>,
+    /// When failed runs may be handed out again, by first offset. A run can lose records meanwhile. Runs outside of all entries are due.
+    delays: BTreeMap<u64, RunTimer>,
     /// No timer ends before this time.
     next_ms: u64,
     /// Until then, no returned run below this offset is due. So pulls need not examine the delayed ones.
@@ -20,7 +20,7 @@ pub(crate) struct Timers {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct LeaseTimer {
+struct RunTimer {
     end: u64,
     expires_ms: u64,
 }
@@ -30,7 +30,7 @@ impl Timers {
     pub fn start(progress: &GroupProgress, settings: &GroupSettings, now_ms: u64, time_ms: u64) -> Self {
         let expires_ms = now_ms + u64::from(settings.lease_ms);
         let lease = |(run, value): (std::ops::Range<u64>, &hcube_protocol::slot::progress::Lease)| {
-            ((value.lease, run.start), LeaseTimer { end: run.end, expires_ms })
+            ((value.lease, run.start), RunTimer { end: run.end, expires_ms })
         };
         let failed = progress.returned().iter().filter(|(_, returned)| returned.failures > 0);
         let due_ms = |returned: &Returned| {
@@ -39,7 +39,9 @@ impl Timers {
         };
         let mut timers = Self {
             leases: progress.leased().iter().map(lease).collect_tree(),
-            delays: failed.map(|(run, returned)| (run.start, due_ms(returned))).collect_tree(),
+            delays: failed
+                .map(|(run, returned)| (run.start, RunTimer { end: run.end, expires_ms: due_ms(returned) }))
+                .collect_tree(),
             next_ms: now_ms,
             due_from: 0,
         };
@@ -60,12 +62,13 @@ impl Timers {
 
     /// Whether the returned run may be handed out.
     pub fn is_due(&self, first: u64, now_ms: u64) -> bool {
-        self.delays.get(&first).is_none_or(|due_ms| *due_ms <= now_ms)
+        self.due_ms(first).is_none_or(|due_ms| due_ms <= now_ms)
     }
 
     /// When the returned run may be handed out, if it is delayed.
     pub fn due_ms(&self, first: u64) -> Option<u64> {
-        self.delays.get(&first).copied()
+        let (_, timer) = self.delays.range(..=first).next_back()?;
+        (first < timer.end).then_some(timer.expires_ms)
     }
 
     /// When the lease of this record ends.
@@ -98,7 +101,7 @@ impl Timers {
             let (lease, range) = match change {
                 GroupChange::Take { holder, .. } => {
                     if let Some((run, lease)) = progress.run_of(*holder) {
-                        let timer = LeaseTimer { end: run.end, expires_ms };
+                        let timer = RunTimer { end: run.end, expires_ms };
                         self.leases.insert((lease.lease, run.start), timer);
                     }
                     continue;
@@ -110,6 +113,10 @@ impl Timers {
                     (*lease, *first..*end)
                 }
                 GroupChange::Reject { lease, first, end, .. } => (*lease, *first..*end),
+                GroupChange::Seek { .. } => {
+                    self.delays.clear();
+                    continue;
+                }
                 _ => continue,
             };
             let before = self.leases.range_mut(..=(lease, range.start)).next_back();
@@ -139,7 +146,7 @@ impl Timers {
         for (run, returned) in progress.returned().overlapping(range).filter(|(_, run)| run.failures > 0) {
             let due_ms = now_ms + settings.backoff_after(returned.failures);
             self.next_ms = self.next_ms.min(due_ms);
-            self.delays.insert(run.start, due_ms);
+            self.delays.insert(run.start, RunTimer { end: run.end, expires_ms: due_ms });
         }
     }
 
@@ -148,20 +155,20 @@ impl Timers {
         if now_ms < self.next_ms {
             return Vec::new();
         }
-        let ended = self.delays.extract_if(.., |_, due_ms| *due_ms <= now_ms);
+        let ended = self.delays.extract_if(.., |_, timer| timer.expires_ms <= now_ms);
         self.due_from = ended.map(|(first, _)| first).fold(self.due_from, u64::min);
         let expired = self.leases.extract_if(.., |_, timer| timer.expires_ms <= now_ms);
         let changes =
             expired.filter(|((lease, first), timer)| progress.is_leased(*lease, &(*first..timer.end)));
-        let change = |((lease, first), timer): ((u64, u64), LeaseTimer)| GroupChange::Settle {
+        let change = |((lease, first), timer): ((u64, u64), RunTimer)| GroupChange::Settle {
             outcome: DeliveryOutcome::Retry,
             lease,
             first,
             end: timer.end,
         };
         let changes = changes.map(change).collect();
-        let expirations = self.leases.values().map(|timer| timer.expires_ms);
-        self.next_ms = expirations.chain(self.delays.values().copied()).min().unwrap_or(u64::MAX);
+        let timers = self.leases.values().chain(self.delays.values());
+        self.next_ms = timers.map(|timer| timer.expires_ms).min().unwrap_or(u64::MAX);
         changes
     }
 }
@@ -173,6 +180,34 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_backoff_continues_when_its_run_loses_records() {
+        let settings = GroupSettings { backoff_ms: vec![1_000], ..GroupSettings::default() };
+        let rules = GroupRules { ordered: false, attempts: 3 };
+        let settle = |outcome, first, end| GroupChange::Settle { outcome, lease: 1, first, end };
+        for (cut, next) in [
+            (settle(DeliveryOutcome::Done, 0, 1), 1..10),
+            (settle(DeliveryOutcome::Done, 4, 5), 0..4),
+            (GroupChange::Skip { first: 0, end: 3 }, 3..10),
+        ] {
+            let (mut progress, mut timers) = (GroupProgress::new(0, false), Timers::default());
+            let changes = [
+                GroupChange::Take { holder: 1, first: 0, end: 10 },
+                settle(DeliveryOutcome::Retry, 0, 10),
+                cut,
+            ];
+            for (index, change) in (1..).zip(changes) {
+                progress.apply(
+                    &ChangeContext { index, rules, time_ms: 0, log_start: 0, next_offset: 10 },
+                    &change,
+                );
+                timers.update(&progress, &settings, &[change], 0);
+            }
+            let at = |now_ms| progress.next_run(rules, 10, 10, 0, |first| timers.is_due(first, now_ms));
+            assert_eq!((at(999), at(1_000)), (None, Some(next)));
+        }
+    }
 
     proptest! {
         #[test]
