@@ -63,7 +63,7 @@ pub struct Checkpoint {
     pub local_retention_ms: Option<u64>,
     /// With tiering: the slots whose copies may have another history above their tiered ends. Their next upload cuts them there.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) uncut: BTreeSet<ShardId>,
+    pub(crate) to_cut: BTreeSet<ShardId>,
     /// Whether a slot may have returned to an earlier manifest since the last complete checkpoint. The floor waits for the next one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_anchor: bool,
@@ -160,12 +160,12 @@ impl Checkpoint {
 
     /// Makes the next uploads of these shards begin again. With tiering, the slots keep what they may no longer have.
     pub(crate) fn reset(&mut self, shards: &BTreeSet<ShardId>, is_tiered: bool) {
-        self.uncut.extend(shards.iter().filter(|shard| self.shards.contains_key(shard)));
+        self.to_cut.extend(shards.iter().filter(|shard| self.shards.contains_key(shard)));
         let keeps = is_tiered && !failpoints::is_enabled(Failpoint::TieredManifestDropped);
-        for shard in self.uncut.extract_if(.., |shard| !keeps || *shard == ShardId::META) {
+        for shard in self.to_cut.extract_if(.., |shard| !keeps || *shard == ShardId::META) {
             self.shards.remove(&shard);
         }
-        self.lacks_anchor |= !self.uncut.is_empty();
+        self.lacks_anchor |= !self.to_cut.is_empty();
     }
 
     /// Whether it is the plan of a restore. That is only in the metadata, and has neither an id nor a time.

@@ -56,7 +56,7 @@ fn source(io: &TaskIo, shard: ShardId) -> Option<(ArchiveBucket, ObjectPart)> {
     let state = &io.meta().archive;
     let settings = state.settings.as_ref().filter(|_| !state.is_fenced() && !state.reset.contains(&shard))?;
     let last =
-        Checkpoint::last_of(state).ok().filter(|last| !last.is_draft() && !last.uncut.contains(&shard))?;
+        Checkpoint::last_of(state).ok().filter(|last| !last.is_draft() && !last.to_cut.contains(&shard))?;
     let bucket = ArchiveBucket::new(io, &settings.location);
     bucket.sentinel.set(state.summary.number);
     Some((bucket, last.shards.get(&shard)?.manifest))

@@ -118,7 +118,7 @@ impl Shared {
             match (error, state.failure.as_ref().filter(|_| state.is_fenced())) {
                 (_, Some(fence)) => RemoteError::Unavailable(fence.detail.clone()),
                 (RemoteError::Lacking { .. }, _)
-                    if state.reset.contains(&shard) || last.uncut.contains(&shard) =>
+                    if state.reset.contains(&shard) || last.to_cut.contains(&shard) =>
                 {
                     RemoteError::Unavailable("its index is being repaired".to_owned())
                 }

@@ -161,21 +161,21 @@ impl PeerUpload {
     async fn slot_catalog(&self, shard: ShardId, slot: &SlotStateMachine) -> Result<ShardCatalog> {
         let ordered = self.catalog(shard).await;
         let Some(tiered) = &self.tiered else { return ordered };
-        let mut is_uncut = tiered.uncut.contains(&shard);
+        let mut needs_cut = tiered.to_cut.contains(&shard);
         // The leader first has to report a damaged manifest, so that the floor stops.
-        let mut catalog = if is_uncut { split_damage(ordered)?.unwrap_or_default() } else { ordered? };
+        let mut catalog = if needs_cut { split_damage(ordered)?.unwrap_or_default() } else { ordered? };
         let last = Checkpoint::last_of(&self.bucket.io.meta().archive)?;
         let lacking = tiers::lacking(&catalog, slot);
         if lacking > 0
-            && (is_uncut || last.lacks_anchor)
+            && (needs_cut || last.lacks_anchor)
             && let Some(earlier) =
                 tiers::earlier_catalog(&self.bucket, shard, slot, last.floor.map_or(0, |floor| floor.number))
                     .await?
             && tiers::lacking(&earlier, slot) < lacking
         {
-            (catalog, is_uncut) = (earlier, true);
+            (catalog, needs_cut) = (earlier, true);
         }
-        if is_uncut {
+        if needs_cut {
             tiers::cut(&mut catalog, slot);
         }
         Ok(catalog)

@@ -31,8 +31,8 @@ pub(crate) enum WorkOrder {
 pub(crate) struct TieredUpload {
     /// That of the tiering.
     pub id: u64,
-    /// See [`Checkpoint::uncut`](crate::Checkpoint).
-    pub uncut: BTreeSet<ShardId>,
+    /// See [`Checkpoint::to_cut`](crate::Checkpoint).
+    pub to_cut: BTreeSet<ShardId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -193,7 +193,7 @@ fn first_state(
     draft.is_floor_paused |= draft.is_retention_paused;
     draft.shards = selected.entries;
     draft.rules = selected.rules;
-    draft.uncut.clear();
+    draft.to_cut.clear();
     draft.local_retention_ms = order.local_retention_ms;
     draft.gaps = Some(selected.gaps).filter(|gaps| !gaps.shards.is_empty());
     let point = chosen.point();

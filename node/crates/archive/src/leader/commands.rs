@@ -5,7 +5,7 @@ use hcube_metadata::archive::{ArchiveCause, ArchiveChange, ArchiveSettings, Arch
 use hcube_protocol::archive::{ArchiveCommand, ArchiveOutcome};
 
 use super::change::change;
-use super::tiering::{check_not_entrusted, set_local_retention};
+use super::tiering::{check_not_only_copy, set_local_retention};
 use crate::chain;
 use crate::checkpoint::Checkpoint;
 use crate::head::ChainHead;
@@ -35,7 +35,7 @@ async fn run(io: &TaskIo, command: ArchiveCommand) -> ArchiveOutcome {
             set_local_retention(io, local_retention_ms).await?
         }
         ArchiveCommand::Disable => {
-            check_not_entrusted(&state)?;
+            check_not_only_copy(&state)?;
             change(io, ArchiveChange::Disable).await?;
             close(io, &state).await;
         }
@@ -102,7 +102,7 @@ async fn enable(io: &TaskIo, settings: ArchiveSettings) -> Result<()> {
         }
     }
     if !is_same {
-        check_not_entrusted(&before)?;
+        check_not_only_copy(&before)?;
     }
     let mut result = Ok(());
     let mut tried = None;
@@ -170,7 +170,7 @@ fn beginning(
     first.floor = raised.or(first.floor);
     // The own manifests have the tiered records.
     first.shards = own.filter(|_| meta.archive.tiering.is_some()).map(|own| own.shards).unwrap_or_default();
-    first.uncut.clear();
+    first.to_cut.clear();
     first.reset(&first.shards.keys().copied().collect(), true);
     first.local_retention_ms = meta.archive.local_retention_ms();
     ArchiveChange::Begin { version, settings, number, checkpoint: first.encode() }

@@ -160,7 +160,7 @@ impl<'r> CheckpointRound<'r> {
             Some(tiering) => WorkOrder::Tiered(
                 order,
                 damaged,
-                TieredUpload { id: tiering.id, uncut: self.next.uncut.clone() },
+                TieredUpload { id: tiering.id, to_cut: self.next.to_cut.clone() },
             ),
             None if damaged.is_empty() => WorkOrder::Upload(order),
             None => WorkOrder::Replace(order, damaged),
@@ -199,7 +199,7 @@ impl<'r> CheckpointRound<'r> {
                         .get(&shard)
                         .is_some_and(|(_, tip)| (tip.term, tip.index) == (entry.term, entry.index));
                     next.shards.insert(shard, entry);
-                    next.uncut.remove(&shard);
+                    next.to_cut.remove(&shard);
                     next.rules = (shard == ShardId::META).then_some(entry.manifest).or(next.rules);
                     next.index_max = next.index_max.max(entry.index).max(entry.term);
                     next.pending_bytes += report.pending_bytes;

@@ -42,7 +42,7 @@ pub(super) async fn set_local_retention(io: &TaskIo, local_retention_ms: Option<
 }
 
 /// Refuses to leave an archive that may have the only copy of some records.
-pub(super) fn check_not_entrusted(state: &ArchiveState) -> Result<()> {
+pub(super) fn check_not_only_copy(state: &ArchiveState) -> Result<()> {
     state.tiering.map_or(Ok(()), |tiering| Err(only_copy(tiering)))
 }
 

@@ -30,8 +30,8 @@ pub(super) fn first_damaged(copy: &PartitionCopy, damaged: &BTreeSet<ObjectId>) 
 }
 
 /// Whether a copy has records that the slot may no longer have.
-pub(super) fn is_entrusted(copy: &PartitionCopy, state: &PartitionState, from: u64) -> bool {
-    from.max(copy.start).max(state.log_start()) < copy.end.min(state.entrusted_end())
+pub(super) fn is_only_copy(copy: &PartitionCopy, state: &PartitionState, from: u64) -> bool {
+    from.max(copy.start).max(state.log_start()) < copy.end.min(state.only_copy_end())
 }
 
 /// Ends a copy before its first damaged extent.
@@ -55,7 +55,7 @@ pub(super) fn align(copy: &mut PartitionCopy, state: &PartitionState) {
     let kept_end = match copy.end <= state.next_offset() {
         _ if copy.start > state.log_start() => 0,
         true => end,
-        false => end.min(state.entrusted_end()),
+        false => end.min(state.only_copy_end()),
     };
     trim(copy, state.log_start(), kept_end);
     copy.open = open;

@@ -4,7 +4,7 @@ use hcube_core::failpoints::{self, Failpoint};
 use hcube_metadata::archive::{ArchiveCause, ArchiveProblem};
 use hcube_protocol::PartitionId;
 
-use super::copy::{first_damaged, is_entrusted, trim_before};
+use super::copy::{first_damaged, is_only_copy, trim_before};
 use super::slot::{REMOVED, SlotUpload, behind};
 use crate::manifest::{CopyKey, RowExtent};
 use crate::rows::{hole, parse_row, within};
@@ -37,7 +37,7 @@ impl SlotUpload<'_> {
                     copy.extents.splice(at..=at, new);
                     gap = gap.or(is_spoiled.then(|| self.capture.gap(id, REMOVED)));
                 }
-                Replacement::Misfit if is_entrusted(copy, state, old.first) => {
+                Replacement::Misfit if is_only_copy(copy, state, old.first) => {
                     let detail =
                         "a damaged object with tiered messages cannot be replaced yet; check `hcube doctor`";
                     return Ok(Some(ArchiveCause::Invalid.with(detail)));

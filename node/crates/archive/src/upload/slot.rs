@@ -9,7 +9,7 @@ use hcube_protocol::archive::CaptureOrder;
 use hcube_protocol::slot::SlotStateMachine;
 
 use super::capture::ShardCapture;
-use super::copy::{accept, align, first_damaged, is_entrusted, restart, review, trim_before};
+use super::copy::{accept, align, first_damaged, is_only_copy, restart, review, trim_before};
 use super::paging::{open_changed, write_pages};
 use super::repack::repack;
 use crate::catalog::ShardCatalog;
@@ -55,7 +55,7 @@ impl SlotUpload<'_> {
                 trim_before(second, &self.damaged);
             }
             let copy = self.catalog.copies.entry(CopyKey::first(id)).or_default();
-            if is_entrusted(copy, state, 0) && copy.start > state.log_start() {
+            if is_only_copy(copy, state, 0) && copy.start > state.log_start() {
                 self.capture.delete_before(id, copy.start);
                 gap =
                     Some(self.capture.gap(
@@ -138,7 +138,7 @@ impl SlotUpload<'_> {
                     self.writer.push_row(&mut copy.extents, &row, copy.end).await?;
                     copy.end = row.end_offset();
                 }
-            } else if !key.is_second && is_entrusted(copy, state, read.log_start) {
+            } else if !key.is_second && is_only_copy(copy, state, read.log_start) {
                 return Ok(Some(
                     self.capture
                         .gap(id, &format!("does not continue its tiered messages at offset {}", copy.end)),

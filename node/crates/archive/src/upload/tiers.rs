@@ -71,19 +71,19 @@ pub(super) fn new_ends(
 pub(super) fn lacking(catalog: &ShardCatalog, slot: &SlotStateMachine) -> u64 {
     let lacks = slot.partitions().map(|(id, state)| {
         let end = catalog.copies.get(&CopyKey::first(id)).map_or(0, |copy| copy.end);
-        state.entrusted_end().saturating_sub(end.max(state.log_start()))
+        state.only_copy_end().saturating_sub(end.max(state.log_start()))
     });
     lacks.fold(0, u64::saturating_add)
 }
 
-/// Leaves only the records that the slot has entrusted to the archive. The later ones may be from another history.
+/// Leaves only the records of which the archive may have the only copy. The later ones may be from another history.
 pub(super) fn cut(catalog: &mut ShardCatalog, slot: &SlotStateMachine) {
     catalog.stored = None;
     catalog.copies.retain(|key, copy| {
         let Some(state) = slot.partition(key.partition).filter(|_| !key.is_second) else { return false };
         if !failpoints::is_enabled(Failpoint::CopyNotCut) {
             // An earlier manifest may have transactions that were aborted since.
-            trim(copy, copy.start, state.entrusted_end().min(copy.final_end()));
+            trim(copy, copy.start, state.only_copy_end().min(copy.final_end()));
         }
         copy.open.clear();
         !copy.extents.is_empty()

@@ -74,7 +74,7 @@ impl PartitionState {
     }
 
     /// Below this offset, the archive may have the only copy.
-    pub fn entrusted_end(&self) -> u64 {
+    pub fn only_copy_end(&self) -> u64 {
         self.remote_chunks().next_back().map_or(0, |chunk| chunk.end).max(self.tiered_end())
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn check(peer: &Peer, store: &SimStore) {
             let final_end = state.end_for(Isolation::Committed);
             check!(
                 NAME,
-                state.entrusted_end() <= final_end,
+                state.only_copy_end() <= final_end,
                 "{id:?} is tiered beyond {final_end}: {state:?}"
             );
             let remote_end = state.remote_chunks().next_back().map_or(0, |chunk| chunk.end);
