@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use hcube_tests::tmpfs::Tmpfs;
 use hcube_tests::{LocalCluster, Shape, eventually, seconds};
 
 use super::{all, directory, hcube, started, up, wait_for_fault};
@@ -67,4 +68,32 @@ fn history_leaves_the_disks_survives_scaling_and_a_restore_and_returns() {
     new.stop_all(true);
     new.start_all();
     assert_whole(&new, &lines);
+}
+
+#[test]
+fn transactions_of_five_times_the_disk_read_back_whole() {
+    const DISK_MIB: u32 = 128;
+    let (dir, path) = directory();
+    let cluster = LocalCluster::unstarted(Shape { peers: 1, slots: 4, replication: 1 }, false);
+    let Some(disk) = Tmpfs::mount(&cluster.dir.join("peer-0"), DISK_MIB) else { return };
+    // Only the lack of space evicts.
+    let _ = up(&cluster, &format!("--slots 4 --archive {path} --interval 1s --local-retention 24h")).ok();
+    all(&cluster, &["topic create t --partitions 1"]);
+    let file = dir.path().join("lines.txt");
+    let mut lines = String::new();
+    while lines.len() < 5 * ((DISK_MIB as usize) << 20) {
+        let sequence = lines.len();
+        let line = |number: usize| format!("{:010}", sequence + number).repeat(MESSAGE_BYTES / 10) + "\n";
+        lines.extend((0..70).map(line));
+        fs::write(&file, &lines[sequence..]).unwrap();
+        let publish =
+            format!("publish t --file {} --atomic --publisher p --sequence {sequence}", file.display());
+        eventually("room for a transaction", seconds(60), || {
+            (hcube(&cluster, &publish).code == Some(0)).then_some(())
+        });
+    }
+    assert_whole(&cluster, &lines);
+    // The process has to end before the tmpfs is unmounted.
+    drop(cluster);
+    drop(disk);
 }
