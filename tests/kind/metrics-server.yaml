@@ -25,6 +25,9 @@ spec:
     metadata: {labels: {app: metrics-server}}
     spec:
       serviceAccountName: metrics-server
+      # No namespace can be deleted while it is down, and tests drain the workers.
+      nodeSelector: {node-role.kubernetes.io/control-plane: ""}
+      tolerations: [{operator: Exists}]
       volumes: [{name: certificates, emptyDir: {}}]
       containers:
         - name: server

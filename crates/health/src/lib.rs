@@ -37,6 +37,11 @@ pub fn assess(cluster: &Cluster, reports: &ReportedFacts, archive: &ArchiveOverv
     losses::check(reports, &mut health.findings);
     check_clocks(reports, &mut health.findings);
     slots::check(cluster, reports, &mut health);
+    if archive.has_only_copy {
+        for lost in health.findings.iter_mut().filter(|found| found.cause == cause::MESSAGES_LOST.name) {
+            lost.next_step.insert_str(0, "bring back the objects that `hcube archive verify` names and resume the archive; if they are gone: ");
+        }
+    }
     health.findings.extend(assess_archive(archive));
     if cluster.feature_level < feature::HEALTH_REPORTS {
         let detail = format!(

@@ -5,9 +5,10 @@ use hcube_tests::{eventually, load, seconds};
 use serde_json::json;
 
 use crate::archive::{start_copier, values};
-use crate::outages::RevertOnDrop;
 
 const PARTITIONS: u16 = 4;
+/// Three peers with an idle copier use about half of it.
+const TARGET_MILLICORES: u32 = 100;
 
 #[test]
 #[ignore = "it builds metrics-server, and an autoscaler takes minutes"]
@@ -16,8 +17,7 @@ fn an_autoscaler_grows_and_shrinks_the_hypercube_under_an_exactly_once_program()
     let _ = load_test_image("metrics-server");
     let namespace = Namespace::exclusive("hct-autoscaler");
     let metrics = operator::repository("tests/kind/metrics-server.yaml");
-    // No namespace can be deleted while its API is registered and down.
-    let _removal = RevertOnDrop(|| drop(kubectl(&["delete", "--ignore-not-found", "-f", &metrics])));
+    // It stays, because Kubernetes 1.34 does not serve an API that is registered a second time.
     let _ = kubectl(&["apply", "-f", &metrics]).ok();
 
     let apply = |sample| namespace.kubectl(&["apply", "-f", &operator::repository(sample)]).ok();
@@ -26,7 +26,7 @@ fn an_autoscaler_grows_and_shrinks_the_hypercube_under_an_exactly_once_program()
     let _ = demo.wait_complete();
     let _ = apply("deploy/samples/peer-autoscaler.yaml");
     // The pods share a small machine, and the test cannot wait for a quarter of an hour.
-    let target = json!({"type": "AverageValue", "averageValue": "50m"});
+    let target = json!({"type": "AverageValue", "averageValue": format!("{TARGET_MILLICORES}m")});
     let soon = json!({"stabilizationWindowSeconds": 15, "policies": [{"type": "Pods", "value": 2, "periodSeconds": 15}]});
     let patch = json!({"spec": {
         "maxReplicas": 5,
@@ -41,6 +41,15 @@ fn an_autoscaler_grows_and_shrinks_the_hypercube_under_an_exactly_once_program()
     start_copier(&demo, &clients);
     let has_peers =
         |count: usize| (demo.get()["spec"]["replicas"] == count && demo.pods().len() == count).then_some(());
+    eventually("an autoscaler that is content with three peers", seconds(300), || {
+        let hpa = namespace.kubectl(&["get", "hpa", "demo", "-o", "json"]).json();
+        let used = hpa["status"]["currentMetrics"][0]["resource"]["current"]["averageValue"].as_str()?;
+        has_peers(3).filter(|()| {
+            used.strip_suffix('m')
+                .and_then(|used| used.parse().ok())
+                .is_some_and(|used: u32| used < TARGET_MILLICORES)
+        })
+    });
     let _ = load::during(&demo.endpoints, "input", PARTITIONS, PARTITIONS, |_| {
         eventually("five peers", seconds(300), || has_peers(5));
         let _ = demo.wait_complete();

@@ -19,11 +19,12 @@ use crate::rows::{read_run, within};
 use crate::store::{ArchiveBucket, split_damage};
 use crate::tasks::{Result, TaskIo};
 
-/// A replica asks for its lost records every few seconds. The store is asked again after this time, or for a new manifest.
+/// A replica asks for its lost records every few seconds. The store is asked again after this time, for a new manifest,
+/// or after a command such as a resume.
 const ABSENT_MS: u64 = 60_000;
 
-/// The offsets that a manifest has lacked, with the monotonic time until which that counts.
-pub(crate) type AbsentRecords = RefCell<BTreeMap<(ObjectPart, PartitionId, u64), u64>>;
+/// The offsets that a manifest has lacked at a version of the archive's state, with the monotonic time until which that counts.
+pub(crate) type AbsentRecords = RefCell<BTreeMap<(u64, ObjectPart, PartitionId, u64), u64>>;
 
 type Fetched = (Vec<StoredBatch>, CompactionMarks);
 
@@ -37,7 +38,7 @@ pub(crate) async fn fetch(
 ) -> Answer {
     let mut found = None;
     if let Some((bucket, manifest)) = source(&io, shard) {
-        let key = (manifest, partition, offsets.start);
+        let key = (io.meta().archive.version, manifest, partition, offsets.start);
         absent.borrow_mut().retain(|_, until_ms| *until_ms > io.now().mono_ms);
         if !absent.borrow().contains_key(&key) {
             match split_damage(read(&bucket, shard, manifest, partition, offsets).await) {

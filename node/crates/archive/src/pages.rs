@@ -3,7 +3,7 @@
 //! A page is an object of its own, and may list other pages. Nothing else knows where its rows are, so it has a *twin* with the same
 //! bytes. A page that cannot be read from either counts as an extent whose rows are all damaged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_core::ids::ShardId;
@@ -46,6 +46,26 @@ pub(crate) async fn open(
         extents.retain_mut(|(_, extent)| extent.trim(page.first, page.end));
         extents
     }))
+}
+
+/// Reads both objects of each page among some extents, and returns the damaged ones.
+pub(crate) async fn check_twins(
+    bucket: &ArchiveBucket,
+    shard: ShardId,
+    extents: &[IndexedExtent],
+) -> Result<BTreeMap<ObjectId, ArchiveProblem>> {
+    let pages = extents.iter().filter(|(_, extent)| extent.is_page());
+    let checks = stream::iter(pages.flat_map(|(_, page)| [page.part, twin(page.part)])).map(async |part| {
+        let damage = split_damage(read_part(bucket, shard, part, Some).await)?.err();
+        Ok(damage.map(|damage| {
+            (
+                part.object,
+                damage.cause.with(format!("{damage}; it is one of two copies of a page of the index")),
+            )
+        }))
+    });
+    let found: Vec<_> = checks.buffered(IN_FLIGHT).try_collect().await?;
+    Ok(found.into_iter().flatten().collect())
 }
 
 /// The extent with an offset among those that a page has listed.

@@ -15,6 +15,7 @@ use crate::checkpoint::Checkpoint;
 use crate::head::{ChainHead, is_abandoned};
 use crate::manifest::{ObjectId, ObjectPart};
 use crate::notes::ChainNote;
+use crate::pages::{PageWalk, check_twins};
 use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
 use crate::tasks::Result;
 
@@ -175,7 +176,12 @@ async fn verify_slot(
     let check = match split_damage(ArchivedSlot::read(bucket, shard, part, meta).await)? {
         Ok(slot) => {
             slot.correct_total(bucket, checkpoint.shards[&shard].bytes);
-            check_records(bucket, shard, &slot, meta).await?
+            let mut check = check_records(bucket, shard, &slot, meta).await?;
+            let mut walk = PageWalk::new(bucket, shard, slot.extents);
+            while let Some(extents) = walk.next().await? {
+                check.damage.extend(check_twins(bucket, shard, &extents).await?);
+            }
+            check
         }
         Err(damage) => RecordsCheck {
             damage: vec![(part.object, with_partitions(&damage, meta, shard))],

@@ -8,10 +8,10 @@ use hcube_core::ids::ShardId;
 
 use super::findings::{StoreFindings, is_offered};
 use super::presence::{check_manifest, listed};
-use crate::catalog::{ShardCatalog, read_part};
+use crate::catalog::ShardCatalog;
 use crate::chain;
 use crate::checkpoint::Checkpoint;
-use crate::pages::{PageWalk, twin};
+use crate::pages::{PageWalk, check_twins};
 use crate::rows::read_extents;
 use crate::store::{ArchiveBucket, split_damage};
 use crate::tasks::Result;
@@ -76,16 +76,12 @@ async fn scrub(
         let top =
             catalog.iter().flat_map(ShardCatalog::extents).filter(|(_, extent)| read.insert(extent.part));
         let mut walk = PageWalk::new(bucket, shard, top.collect());
-        while let Some(extents) = walk.next().await? {
-            let unknown = extents.into_iter().filter(|(_, extent)| !known.contains(&extent.part.object));
-            let (pages, rows): (Vec<_>, Vec<_>) = unknown.partition(|(_, extent)| extent.is_page());
-            for part in pages.into_iter().flat_map(|(_, page)| [page.part, twin(page.part)]) {
-                if let Err(damage) = split_damage(read_part(bucket, shard, part, Some).await)? {
-                    findings
-                        .add_found(bucket, shard, checkpoint.number, [(part.object, damage)].into())
-                        .await?;
-                }
-            }
+        while let Some(mut rows) = walk.next().await? {
+            rows.retain(|(_, extent)| !known.contains(&extent.part.object));
+            findings
+                .add_found(bucket, shard, checkpoint.number, check_twins(bucket, shard, &rows).await?)
+                .await?;
+            rows.retain(|(_, extent)| !extent.is_page());
             let mut windows = read_extents(bucket, shard, &rows, 1);
             while let Some(window) = windows.try_next().await? {
                 let bytes: u64 = window.iter().map(|read| u64::from(read.entry.1.part.bytes)).sum();

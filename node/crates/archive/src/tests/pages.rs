@@ -74,6 +74,8 @@ fn a_page_is_replaced_from_its_twin() {
     let page = deepest(&archive);
     archive.objects.remove(&page.part.object.key(SLOT));
     assert!(find(&mut archive, page.first).is_some());
+    let verified = verify(&mut archive);
+    assert_eq!((verified.messages, verified.damaged.len(), verified.repair), (80, 1, Some(Ok(()))));
     archive.damaged.insert(page.part.object);
     archive.round(u64::MAX);
     archive.objects.remove(&twin(page.part).object.key(SLOT));
@@ -88,10 +90,8 @@ fn the_records_of_a_lost_page_are_named_and_kept_until_it_returns() {
     let keys = [page.part, twin(page.part)].map(|part| part.object.key(SLOT));
     let lost = keys.map(|key| archive.objects.remove_entry(&key).unwrap());
     let damaged = verify(&mut archive).damaged;
-    assert!(
-        damaged[0].detail.contains(&format!("offsets {} to {}", page.first, page.end - 1)),
-        "{damaged:?}"
-    );
+    let offsets = format!("offsets {} to {}", page.first, page.end - 1);
+    assert!(damaged.iter().any(|damage| damage.detail.contains(&offsets)), "{damaged:?}");
     (0..30).for_each(|_| archive.round(u64::MAX));
     archive.objects.extend(lost);
     assert_eq!(verify(&mut archive).messages, 140);

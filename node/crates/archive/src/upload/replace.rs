@@ -66,10 +66,10 @@ impl SlotUpload<'_> {
                 Ok(read) => read,
                 // Unlike an incomplete checkpoint, this is reported at once: the newest restore point is damaged.
                 Err(gap) => {
-                    return Ok(Replacement::Unreadable(
-                        ArchiveCause::Invalid
-                            .with(format!("a damaged object cannot be replaced, because {gap}")),
-                    ));
+                    let key = old.part.object.key(self.writer.shard);
+                    return Ok(Replacement::Unreadable(ArchiveCause::Invalid.with(format!(
+                        "the damaged object {key} cannot be replaced; bring it back if you can, because {gap}"
+                    ))));
                 }
             };
             // After a compaction by key, the marks of a copy only allow appending.
