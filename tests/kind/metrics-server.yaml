@@ -25,9 +25,6 @@ spec:
     metadata: {labels: {app: metrics-server}}
     spec:
       serviceAccountName: metrics-server
-      # No namespace can be deleted while it is down, and tests drain the workers.
-      nodeSelector: {node-role.kubernetes.io/control-plane: ""}
-      tolerations: [{operator: Exists}]
       volumes: [{name: certificates, emptyDir: {}}]
       containers:
         - name: server
@@ -52,7 +49,7 @@ spec:
 ---
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
-metadata: {name: v1beta1.metrics.k8s.io}
+metadata: {name: v1beta1.metrics.k8s.io, labels: {last: "true"}}
 spec:
   group: metrics.k8s.io
   version: v1beta1

@@ -5,6 +5,7 @@ use hcube_tests::{eventually, load, seconds};
 use serde_json::json;
 
 use crate::archive::{start_copier, values};
+use crate::outages::RevertOnDrop;
 
 const PARTITIONS: u16 = 4;
 /// Three peers with an idle copier use about half of it.
@@ -17,7 +18,13 @@ fn an_autoscaler_grows_and_shrinks_the_hypercube_under_an_exactly_once_program()
     let _ = load_test_image("metrics-server");
     let namespace = Namespace::exclusive("hct-autoscaler");
     let metrics = operator::repository("tests/kind/metrics-server.yaml");
-    // It stays, because Kubernetes 1.34 does not serve an API that is registered a second time.
+    // No namespace can be deleted while its API is registered and down.
+    let _removal = RevertOnDrop(|| drop(kubectl(&["delete", "--ignore-not-found", "-f", &metrics])));
+    // Until the nodes know the Service, a connection of the API server to it would leave the cluster.
+    let _ = kubectl(&["apply", "-f", &metrics, "--selector=!last"]).ok();
+    let _ =
+        kubectl(&["rollout", "status", "-n", "kube-system", "deployment/metrics-server", "--timeout=110s"])
+            .ok();
     let _ = kubectl(&["apply", "-f", &metrics]).ok();
 
     let apply = |sample| namespace.kubectl(&["apply", "-f", &operator::repository(sample)]).ok();
