@@ -13,7 +13,7 @@ use crate::manifest::{
     self, CopyKey, ExtentIndex, IndexedExtent, ObjectId, ObjectPart, PartitionCopy, ShardManifest,
 };
 use crate::pages::{self, PageWalk};
-use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
+use crate::store::{ArchiveBucket, IN_FLIGHT, read_part, split_damage};
 use crate::tasks::Result;
 use crate::writer::ObjectWriter;
 
@@ -58,17 +58,6 @@ pub(crate) async fn find_extent(
         u32::try_from(block * BLOCK_EXTENTS + at).is_ok_and(|at| removed.binary_search(&at).is_err())
     };
     Ok(position(&extents).filter(is_kept).map(|at| extents[at]))
-}
-
-pub(crate) async fn read_part<T>(
-    bucket: &ArchiveBucket,
-    shard: ShardId,
-    part: ObjectPart,
-    decode: fn(Bytes) -> Option<T>,
-) -> Result<T> {
-    bucket
-        .read(&part.object.key(shard), Some(part.range()), |bytes| decode(part.within(part.start, &bytes)?))
-        .await
 }
 
 impl ShardCatalog {

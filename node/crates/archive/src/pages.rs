@@ -9,9 +9,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hcube_core::ids::ShardId;
 use hcube_metadata::archive::ArchiveProblem;
 
-use crate::catalog::read_part;
 use crate::manifest::{self, IndexedExtent, ObjectId, ObjectPart, RowExtent};
-use crate::store::{ArchiveBucket, IN_FLIGHT, split_damage};
+use crate::store::{ArchiveBucket, IN_FLIGHT, read_part, split_damage};
 use crate::tasks::Result;
 
 pub(crate) fn twin(page: ObjectPart) -> ObjectPart {

@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hcube_core::failpoints::{self, Failpoint};
+use hcube_core::ids::ShardId;
 use hcube_metadata::archive::{ArchiveCause, ArchiveLocation, ArchiveProblem};
 
 use crate::checkpoint::{CHECKPOINTS, Checkpoint};
+use crate::manifest::ObjectPart;
 use crate::operation::{StoreAnswer, StoreError, StoreOperation, StoreResult};
 use crate::tasks::{Result, TaskIo};
 
@@ -58,6 +60,17 @@ pub(crate) fn split_damage<T>(result: Result<T>) -> Result<Result<T>> {
         Err(problem) if problem.cause != ArchiveCause::Damaged => Err(problem),
         other => Ok(other),
     }
+}
+
+pub(crate) async fn read_part<T>(
+    bucket: &ArchiveBucket,
+    shard: ShardId,
+    part: ObjectPart,
+    decode: fn(Bytes) -> Option<T>,
+) -> Result<T> {
+    bucket
+        .read(&part.object.key(shard), Some(part.range()), |bytes| decode(part.within(part.start, &bytes)?))
+        .await
 }
 
 impl ArchiveBucket {

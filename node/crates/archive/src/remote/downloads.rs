@@ -10,11 +10,10 @@ use hcube_core::ids::ShardId;
 
 use super::cache::ByteCache;
 use super::pieces::{self, PieceRows, Pieces};
-use crate::catalog::read_part;
 use crate::config::Config;
 use crate::manifest::{self, IndexedExtent, ObjectPart, RowExtent, ShardManifest};
 use crate::pages;
-use crate::store::{ArchiveBucket, IN_FLIGHT};
+use crate::store::{ArchiveBucket, IN_FLIGHT, read_part};
 use crate::tasks::{LocalTask, Result, run};
 
 /// A decoded manifest or block takes about this many times its size in the store.
