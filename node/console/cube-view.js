@@ -1,7 +1,7 @@
 // The view of the hypercube: is it well, who leads, what moves, and what another number of peers would change.
 
 import { coloured, cubePicture } from "./cube.js";
-import { cluster, disks, findings } from "./data.js";
+import { cluster, disks, health } from "./data.js";
 import { h } from "./dom.js";
 import { bytes, counted } from "./format.js";
 import { capitalized, isLocal, leadership, summary } from "./health.js";
@@ -78,7 +78,7 @@ export function clusterScene(state, { selected: chosen = null, slot = null } = {
       flows.set(`${source} ${target}`, flow);
     }
   }
-  const found = findings.current ?? [];
+  const found = health.current?.findings ?? [];
   const broken = found.filter(({ peers }) => peers.length === 2)
     .map(({ peers: [a, b], cause, detail }) => ({ a: vertexOf(a), b: vertexOf(b), isLossy: cause === "packet-loss", title: capitalized(detail) }));
   return {
@@ -160,7 +160,7 @@ function peerPanel(state, vertex) {
     h("h2", {}, "Peer ", h("span", { class: "digits" }, coloured(member.label, 0, "span"))),
     h("dl", {},
       h("dt", {}, "State"), h("dd", { class: member.state }, names[member.state]),
-      (findings.current ?? []).filter(({ peers, cause }) => peers.includes(member.label) && cause !== "peer-down")
+      (health.current?.findings ?? []).filter(({ peers, cause }) => peers.includes(member.label) && cause !== "peer-down")
         .map(({ detail }) => [h("dt", {}, "Finding"), h("dd", {}, capitalized(detail))]),
       h("dt", {}, "Leads"), h("dd", {}, `${counted(leads, "slot")}${isKnown ? "" : ", or more"}`),
       h("dt", {}, "Holds"), h("dd", {}, `replicas of ${counted(holds, "slot")}`),
@@ -192,7 +192,7 @@ export default {
     const state = cluster.value;
     if (!state) return loading(cluster, "Asking the peer ...");
     const silent = { level: "unknown", title: "The state is unknown", detail: `Peer ${state.reported_by}, which serves this page, no longer reports it.` };
-    const { level, title, detail } = cluster.isStale ? silent : summary(state, problems(), gaps());
+    const { level, title, detail } = cluster.isStale ? silent : summary(state, problems(), gaps(), health.current?.moves_remaining_seconds);
     const scene = (plan.value && planScene(state, plan.value)) ?? clusterScene(state, { selected, slot: pointed });
     return h("div", { class: `cube-view ${selected === null ? "" : "with-peer"}` },
       h("header", { class: `state ${level}` },

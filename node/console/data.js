@@ -44,8 +44,8 @@ export const accessStatus = new Poll(() => get("/v1/access/status"), 5);
 /** The load of the peers, and what has moved because of it. @type {Poll<import("./types.d.ts").Load>} */
 export const load = new Poll(() => get("/v1/cluster/load"), 10);
 
-/** The problems of peers, links, disks and slots. @type {Poll<import("./types.d.ts").Finding[]>} */
-export const findings = new Poll(async () => (await get("/v1/cluster/health")).findings, 1);
+/** The problems of peers, links, disks and slots. @type {Poll<{ findings: import("./types.d.ts").Finding[], moves_remaining_seconds?: number }>} */
+export const health = new Poll(() => get("/v1/cluster/health"), 1);
 
 /** The peers and slots that were down at the last look. @type {string | undefined} */
 let outage;
@@ -53,7 +53,7 @@ let outage;
 cluster.whenRead = () => {
   const { members = [], slots = [] } = cluster.value ?? {};
   const now = `${members.filter(({ state }) => state === "down").map(({ label }) => label)} ${slots.filter((slot) => slot.majority_down).length}`;
-  if (outage !== undefined && now !== outage) for (const poll of [findings, topics, disks]) poll.refresh();
+  if (outage !== undefined && now !== outage) for (const poll of [health, topics, disks]) poll.refresh();
   outage = now;
 };
 

@@ -184,9 +184,10 @@ export function touchedName(topic) {
  * @param {Cluster} cluster
  * @param {Problem[]} problems
  * @param {string[]} [gaps] sentences about data that is missing
+ * @param {number} [seconds] the remaining time of the moves
  * @returns {{ level: Level, title: string, detail: string }}
  */
-export function summary(cluster, problems, gaps = []) {
+export function summary(cluster, problems, gaps = [], seconds) {
   const { members, slots, rebalance, replication } = cluster;
   const size = `${counted(members.length, "peer")}, ${counted(slots.length, "slot")} with ${counted(replication, "replica")} each`;
   const [worst] = problems.filter(({ isOfGroup }) => !isOfGroup).sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
@@ -199,7 +200,7 @@ export function summary(cluster, problems, gaps = []) {
   const moving = rebalance.moving + rebalance.waiting;
   const ofGroups = problems.length > 0 ? `Consumer groups have ${counted(problems.length, "problem")}. ` : "";
   if (moving > 0) {
-    const left = rebalance.remaining_seconds ? `About ${counted(rebalance.remaining_seconds, "second")} left. ` : "";
+    const left = seconds ? `About ${counted(seconds, "second")} left. ` : "";
     return { level: "busy", title: `Replicas of ${counted(moving, "slot")} are moving`, detail: `${left}Clients notice nothing. ${ofGroups}${size}` };
   }
   const lacking = rebalance.under_replicated;

@@ -4,7 +4,7 @@ import accessView from "./access-view.js";
 import { access, useToken } from "./api.js";
 import { openCommandLine } from "./command-line.js";
 import cubeView from "./cube-view.js";
-import { accessStatus, archive, cluster, disks, findings, topics, transactions } from "./data.js";
+import { accessStatus, archive, cluster, disks, health, topics, transactions } from "./data.js";
 import { closeDialog, drawDialog, isDialogOpen, openHelp } from "./dialogs.js";
 import { draw, h } from "./dom.js";
 import { count, duration } from "./format.js";
@@ -185,6 +185,6 @@ addEventListener("hashchange", () => {
   closeDialog();
   navigate();
 });
-for (const poll of [accessStatus, cluster, topics, ...groupPolls, disks, findings, transactions, archive]) poll.start();
+for (const poll of [accessStatus, cluster, topics, ...groupPolls, disks, health, transactions, archive]) poll.start();
 setInterval(redraw, CLOCK_MS);
 navigate();

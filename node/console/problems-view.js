@@ -1,7 +1,7 @@
 // Problems, each with its reason, a command to copy and its runbook.
 
 import { request } from "./api.js";
-import { cluster, findings } from "./data.js";
+import { cluster, health } from "./data.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { capitalized, touchedName } from "./health.js";
@@ -65,7 +65,7 @@ export default {
     if (!cluster.value) return loading(cluster, "Asking the peer ...");
     const found = problems();
     const missing = gaps();
-    const advice = (findings.current ?? []).filter(({ level }) => level === "advice").slice(0, SHOWN_MAX);
+    const advice = (health.current?.findings ?? []).filter(({ level }) => level === "advice").slice(0, SHOWN_MAX);
     const none = cluster.isStale ? "The state is unknown" : missing.length > 0 ? "No problem known" : "No problems found";
     return h("div", { class: "problems" },
       h("h1", {}, found.length === 0 ? none : found.length === 1 ? "One problem" : `${count(found.length)} problems`),

@@ -1,7 +1,7 @@
 // All problems that the shared data shows.
 
 import { tokenProblems } from "./access.js";
-import { accessStatus, cluster, disks, findings, topics, transactions } from "./data.js";
+import { accessStatus, cluster, disks, health, topics, transactions } from "./data.js";
 import { allGroups, areGroupsRead, groupGaps } from "./group-data.js";
 import { clusterProblems, groupProblems, topicProblems, transactionProblems } from "./health.js";
 import { INTERNAL_TOPIC } from "./topic-figures.js";
@@ -13,7 +13,7 @@ export function problems() {
   if (!state) return [];
   const down = [...(topics.value?.values() ?? [])].filter((topic) => topic.down.length > 0).map(({ name }) => name)
     .sort((a, b) => Number(a === INTERNAL_TOPIC) - Number(b === INTERNAL_TOPIC));
-  const ofCluster = clusterProblems(state, findings.current ?? [], down);
+  const ofCluster = clusterProblems(state, health.current?.findings ?? [], down);
   return [
     ...ofCluster,
     ...topicProblems(down, ofCluster),
@@ -26,7 +26,7 @@ export function problems() {
 /** Sentences about data that is missing, and may hide problems. */
 export function gaps() {
   return [
-    ...(findings.current ? [] : ["The health of the peers is not known."]),
+    ...(health.current ? [] : ["The health of the peers is not known."]),
     ...(topics.isStale ? ["The topics cannot be read."] : []),
     ...(transactions.isStale ? ["The transactions cannot be read."] : []),
     ...(disks.isStale ? ["The disks cannot be read."] : []),

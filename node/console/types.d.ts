@@ -80,7 +80,6 @@ export interface Cluster {
   rebalance: {
     paused: boolean;
     moving: number;
-    remaining_seconds?: number;
     waiting: number;
     under_replicated: number;
     without_majority: number;

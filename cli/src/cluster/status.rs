@@ -36,9 +36,6 @@ pub fn describe_rebalance(rebalance: &Rebalance) -> String {
         (0, 0) => "every slot is in place".to_owned(),
         _ => format!("{} moving, {waiting} waiting", counted(moving.into(), "slot")),
     };
-    if let Some(seconds) = rebalance.remaining_seconds {
-        text.push_str(&format!(", about {seconds} s left"));
-    }
     if under_replicated > 0 {
         text.push_str(&format!(", {under_replicated} under-replicated"));
     }
@@ -224,7 +221,7 @@ mod tests {
             under_replicated: 1,
             without_majority: 1,
             paused: true,
-            ..Rebalance::default()
+            epoch: 4,
         };
         moving.slots[1].majority_lost = true;
         moving.losses = vec![DataLoss { slot: Some(Slot(1)), epoch: 3, survivor: None }];

@@ -70,9 +70,6 @@ pub struct Rebalance {
     /// Slots that permanently lost the disks of most of their voters. They cannot be published to until
     /// an administrator recovers them with `POST /v1/unsafe-recover`.
     pub without_majority: u32,
-    /// An estimate of the time until all slots are in place. Missing until the first of them is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub remaining_seconds: Option<u64>,
 }
 
 /// A data loss that an administrator has accepted.

@@ -17,6 +17,9 @@ pub struct ClusterHealth {
     pub slots_without_leader: u32,
     /// Slots with fewer complete replicas on reporting peers than desired.
     pub slots_under_replicated: u32,
+    /// An estimate of the time until all moving slots are in place. Missing until the first of them is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves_remaining_seconds: Option<u64>,
 }
 
 /// How urgent a finding is.

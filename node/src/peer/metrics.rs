@@ -426,7 +426,7 @@ mod tests {
             under_replicated: 1,
             without_majority: 2,
             paused: true,
-            ..Rebalance::default()
+            epoch: 9,
         };
         metrics.update_members(states.into_iter(), rebalance, 5);
         let text = metrics.text();

@@ -204,8 +204,8 @@ fn rebalancing(view: Option<&ObservedCluster>) -> ConditionDraft {
         return ConditionDraft::new(REBALANCING, false, "Balanced", "no slot is moving");
     }
     let paused = if rebalance.paused { "; rebalancing is paused" } else { "" };
-    let left =
-        rebalance.remaining_seconds.map(|seconds| format!("; about {seconds} s left")).unwrap_or_default();
+    let seconds = view.and_then(|view| view.health.as_ref()?.moves_remaining_seconds);
+    let left = seconds.map(|seconds| format!("; about {seconds} s left")).unwrap_or_default();
     let message = format!(
         "{}, {} to move{left}{paused}",
         counted(moving, "slot is moving", "slots are moving"),

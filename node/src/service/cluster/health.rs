@@ -30,7 +30,9 @@ pub(crate) async fn assess(
     let all = reports.iter().filter_map(|(node, report)| {
         Some((view.label_of(*node)?, facts(&view, &broker.caller, *node, report)))
     });
-    Ok(hcube_health::assess(&cluster, &all.collect(), &archive::overview(broker)))
+    let mut health = hcube_health::assess(&cluster, &all.collect(), &archive::overview(broker));
+    health.moves_remaining_seconds = plans.plan(&view.meta).await?.remaining_seconds();
+    Ok(health)
 }
 
 fn facts(view: &ClusterView, caller: &Caller, node: NodeId, report: &NodeReport) -> PeerFacts {

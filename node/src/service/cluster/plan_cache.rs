@@ -62,6 +62,10 @@ impl CachedPlan {
         Self { epoch: meta.epoch, paused: meta.paused, target, progress, pace }
     }
 
+    pub fn remaining_seconds(&self) -> Option<u64> {
+        self.pace.remaining_seconds().filter(|_| !self.paused)
+    }
+
     /// How many slots differ from the plan.
     pub fn rebalance(&self) -> Rebalance {
         let figure = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -72,7 +76,6 @@ impl CachedPlan {
             waiting: figure(self.progress.waiting),
             under_replicated: figure(self.progress.under_replicated),
             without_majority: figure(self.progress.without_majority),
-            remaining_seconds: self.pace.remaining_seconds().filter(|_| !self.paused),
         }
     }
 }
