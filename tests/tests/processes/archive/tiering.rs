@@ -75,7 +75,7 @@ fn transactions_of_five_times_the_disk_read_back_whole() {
     const DISK_MIB: u32 = 128;
     let (dir, path) = directory();
     let cluster = LocalCluster::unstarted(Shape { peers: 1, slots: 4, replication: 1 }, false);
-    let Some(disk) = Tmpfs::mount(&cluster.dir.join("peer-0"), DISK_MIB) else { return };
+    let Some(disk) = Tmpfs::mount(&cluster.dir().join("peer-0"), DISK_MIB) else { return };
     // Only the lack of space evicts.
     let _ = up(&cluster, &format!("--slots 4 --archive {path} --interval 1s --local-retention 24h")).ok();
     all(&cluster, &["topic create t --partitions 1"]);
